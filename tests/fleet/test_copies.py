@@ -178,12 +178,11 @@ def test_a_directory_that_cannot_arrive_is_refused_before_any_request(offline):
         assert cause in offline.ctl("apply", write_site(offline, "", f"www: !dir l{number}"), status=1)
 
 
-@pytest.mark.parametrize(("hash_name", "version"), [("sha1", "2"), ("sha1", "4"), ("sha256", "2")])
-def test_only_tracked_files_are_included_from_other_directories(offline, hash_name, version):
+def test_only_tracked_files_are_included_from_other_directories(offline):
     root = offline.file.parent
     offline.file = root / "staging/site.yaml"
-    write_tree(root, {"a" * 200: b"", "shared/t": b"shared", "staging/site.yaml": b""})
-    for arguments in ["init", f"--object-format={hash_name}"], ["add", "."], ["update-index", "--index-version", version]:
+    write_tree(root, {"shared/t": b"shared", "staging/site.yaml": b""})
+    for arguments in ["init"], ["add", "."]:
         run("git", "-C", root, *arguments)
     write_tree(root, {"shared/decrypted": b"hunter2"})
     files = [{"dest": "/a", "copy": f"{PREFIX}/a"}]
@@ -192,3 +191,9 @@ def test_only_tracked_files_are_included_from_other_directories(offline, hash_na
     assert read_tree(root / "staging/out") == {"a": b"shared"}
     for include in "!file ../shared/decrypted", "!file ../shared/missing", "!file ../.git/config", "!dir ../shared":
         assert "unless git tracks" in render(offline, files, f"a: {include}", status=1)
+
+    (root / ".git/index").write_text("damaged")
+    assert "git fails in" in render(offline, files, "a: !file ../shared/t", status=1)
+    write_tree(root, {"staging/own": b"own"})
+    render(offline, files, "a: !file own")
+    assert read_tree(root / "staging/out") == {"a": b"own"}

@@ -5,6 +5,7 @@
 //! machine, such as a secret that the job has decrypted into the checkout.
 
 use std::cell::OnceCell;
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Component, Path, PathBuf};
 
@@ -13,7 +14,8 @@ use oxetcd_base::util::user_file;
 use oxetcd_fleet::copies::{NameError, PATHS_MAX, check_name};
 use oxetcd_fleet::history::APPLY_BYTES_MAX;
 
-use super::tracked::Tracked;
+use super::tracked::list_tracked;
+use crate::git::GitError;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum IncludeError {
@@ -24,6 +26,10 @@ pub(crate) enum IncludeError {
          unless git tracks both files in one repository"
     )]
     Outside,
+    #[error(
+        "only git can tell whether a path outside the directory of the keys file may be read: {0}"
+    )]
+    Git(String),
     #[error("files in .git are not read, since they can hold credentials")]
     InGit,
     #[error("not a regular file")]
@@ -48,7 +54,7 @@ pub(crate) enum IncludeError {
 pub(crate) struct Includes<'d> {
     /// The canonical directory of the keys file.
     directory: Option<&'d Path>,
-    tracked: OnceCell<Tracked>,
+    tracked: OnceCell<Result<BTreeSet<PathBuf>, GitError>>,
 }
 
 impl<'d> Includes<'d> {
@@ -91,8 +97,10 @@ impl<'d> Includes<'d> {
             return false;
         }
 
-        let tracked = self.tracked.get_or_init(|| Tracked::list(directory));
-        tracked.may_contain(&link)
+        let Ok(tracked) = self.tracked.get_or_init(|| list_tracked(directory)) else {
+            return true;
+        };
+        tracked.contains(&link)
             && !link
                 .canonicalize()
                 .is_ok_and(|target| tracked.contains(&target))
@@ -148,21 +156,23 @@ impl<'d> Includes<'d> {
         let directory = self.directory.ok_or(IncludeError::NoDirectory)?;
         let is_allowed = |path: &Path| {
             if path.starts_with(directory) {
-                return true;
+                return Ok(true);
             }
-            let tracked = self.tracked.get_or_init(|| Tracked::list(directory));
-            tracked.contains(directory) && tracked.contains(path)
+            match self.tracked.get_or_init(|| list_tracked(directory)) {
+                Ok(tracked) => Ok(tracked.contains(directory) && tracked.contains(path)),
+                Err(error) => Err(IncludeError::Git(error.to_string())),
+            }
         };
 
         // Check the path at each component, so that the error cannot reveal which other files exist.
         let mut path = directory.to_owned();
         for component in Path::new(name).components() {
             path.push(component);
-            if component != Component::ParentDir && !is_allowed(&path) {
+            if component != Component::ParentDir && !is_allowed(&path)? {
                 return Err(IncludeError::Outside);
             }
             path = path.canonicalize()?;
-            if component == Component::RootDir || !is_allowed(&path) {
+            if component == Component::RootDir || !is_allowed(&path)? {
                 return Err(IncludeError::Outside);
             }
         }

@@ -30,7 +30,7 @@ fn find_repository(directory: &Path) -> Option<&Path> {
         .find(|ancestor| ancestor.join(".git").exists())
 }
 
-pub(super) fn find_git_directory(root: &Path) -> Option<PathBuf> {
+fn find_git_directory(root: &Path) -> Option<PathBuf> {
     let git = root.join(".git");
     if !git.is_file() {
         return Some(git);

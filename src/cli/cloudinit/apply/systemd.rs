@@ -7,6 +7,9 @@ use std::io;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
+use oxetcd_system::host::cgroups::ControlGroups;
+use oxetcd_system::host::procfs::SELF;
+
 use super::disk::FileSpec;
 
 /// The file that records the `systemctl` commands issued since boot, so that later runs of
@@ -70,8 +73,7 @@ pub(super) fn find_job(unit: &str) -> Option<u64> {
 
 /// Returns whether this process runs in `unit`.
 pub(super) fn is_own_unit(unit: &str) -> bool {
-    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    groups.split(['/', '\n']).any(|name| name == unit)
+    ControlGroups::read(SELF).is_within(unit)
 }
 
 /// Returns whether a unit is running or starting; false if systemd cannot be queried.

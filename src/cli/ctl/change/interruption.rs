@@ -1,12 +1,12 @@
 //! Tells an operator who interrupts `apply` that the cluster carries the change on, and how to stop it.
 
-use std::fs;
 use std::sync::Mutex;
 use std::thread;
 
 use nix::sys::signal::{SigSet, Signal, raise};
 
 use oxetcd_base::util::mutex::lock;
+use oxetcd_system::host::procfs::{SELF, read_status};
 use oxetcd_system::host::stderr;
 
 use crate::{Exit, Output};
@@ -60,10 +60,7 @@ pub(super) fn set_pending(work: Option<PendingWork>) {
 
 /// Returns whether the parent process has set `signal` to be ignored, as a shell does for a background job.
 fn is_ignored(signal: Signal) -> bool {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let mask = mask.and_then(|hex| u64::from_str_radix(hex.trim(), 16).ok());
-    mask.is_some_and(|mask| mask & (1 << (signal as u8 - 1)) != 0)
+    read_status(SELF).is_some_and(|status| status.sigign & (1 << (signal as u8 - 1)) != 0)
 }
 
 fn print_pending(signal: Signal, output: Output) {

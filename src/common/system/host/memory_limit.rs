@@ -5,19 +5,22 @@ use std::path::Path;
 
 use nix::sys::sysinfo::sysinfo;
 
+use super::cgroups::{ControlGroups, MOUNT};
+use super::procfs::SELF;
+
 /// Memory of a member besides its store, in bytes.
 const BASE_BYTES: u64 = 64 << 20;
 
 /// Returns the memory of the host, or the lowest limit of this process's cgroups, in bytes; none if neither is known.
 pub fn read() -> Option<u64> {
-    read_for(&fs::read_to_string("/proc/self/cgroup").unwrap_or_default())
+    read_for(&ControlGroups::read(SELF))
 }
 
-/// Returns the same for the process with these `groups`, the text of its `/proc/PID/cgroup`.
-pub fn read_for(groups: &str) -> Option<u64> {
+/// Returns the same for the process with these `groups`.
+pub fn read_for(groups: &ControlGroups) -> Option<u64> {
     // The sandbox of the unit hides /proc/meminfo.
     let host = sysinfo().ok().map(|system| system.ram_total());
-    let group = read_cgroups(Path::new("/sys/fs/cgroup"), groups);
+    let group = read_cgroups(Path::new(MOUNT), groups);
     host.into_iter().chain(group).min()
 }
 
@@ -27,13 +30,12 @@ pub fn largest_quota(memory: u64) -> u64 {
     memory.saturating_sub(BASE_BYTES) / 5 * 4
 }
 
-/// Returns the lowest limit of the cgroups in `groups`, which has the format of `/proc/self/cgroup`, and of their ancestors.
-fn read_cgroups(mount: &Path, groups: &str) -> Option<u64> {
-    let limits = groups.lines().filter_map(|line| {
-        let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
-        let (root, file) = match controllers {
-            "" => (mount.to_owned(), "memory.max"),
-            "memory" => (mount.join("memory"), "memory.limit_in_bytes"),
+/// Returns the lowest limit of `groups` and of their ancestors.
+fn read_cgroups(mount: &Path, groups: &ControlGroups) -> Option<u64> {
+    let limits = groups.0.iter().filter_map(|group| {
+        let (root, file) = match group.controllers.as_slice() {
+            [] => (mount.to_owned(), "memory.max"),
+            [name] if name == "memory" => (mount.join("memory"), "memory.limit_in_bytes"),
             _ => return None,
         };
         // In a container only the root may exist. A group without a limit has "max".
@@ -41,7 +43,7 @@ fn read_cgroups(mount: &Path, groups: &str) -> Option<u64> {
             let limit = fs::read_to_string(root.join(group).join(file)).ok()?;
             limit.trim().parse::<u64>().ok()
         };
-        let group = Path::new(group.trim_start_matches('/'));
+        let group = Path::new(group.pathname.trim_start_matches('/'));
         group.ancestors().filter_map(read).min()
     });
     limits.min()
@@ -71,7 +73,8 @@ mod tests {
             ("0::/\n", None),
             ("", None),
         ] {
-            assert_eq!(read_cgroups(mount.path(), groups), limit, "{groups}");
+            let found = read_cgroups(mount.path(), &ControlGroups::parse(groups));
+            assert_eq!(found, limit, "{groups}");
         }
     }
 }

@@ -2,12 +2,14 @@
 //!
 //! - [`atomic_file`]: atomic replacement of files.
 //! - [`block_device`]: whether a disk responds.
+//! - [`cgroups`]: the control groups and the unit of a process.
 //! - [`client_name`]: `etcdctl` or `oxetcdctl`, in messages.
 //! - [`exit`]: why a program fails, its exit status, and what a panic does.
 //! - [`logging`]: log messages, to stderr or to the journal. [`log_limit`]: how often one is repeated.
 //! - [`memory`]: returning freed memory to the system. `memory_limit`: the memory of the host or cgroup.
 //! - [`owner`]: running as the owner of the data directory.
 //! - [`process`]: what this process uses, and the space left on a disk.
+//! - [`procfs`]: the processes and sockets in `/proc`.
 //! - `program`: why a program cannot be started.
 //! - [`signals`]: SIGINT, SIGTERM and SIGHUP.
 //! - [`stderr`]: messages of commands.
@@ -16,6 +18,7 @@
 
 pub mod atomic_file;
 pub mod block_device;
+pub mod cgroups;
 pub mod client_name;
 pub mod exit;
 pub mod extended_attributes;
@@ -25,6 +28,7 @@ pub mod memory;
 pub mod memory_limit;
 pub mod owner;
 pub mod process;
+pub mod procfs;
 pub mod program;
 pub mod signals;
 pub mod stderr;

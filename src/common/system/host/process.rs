@@ -8,6 +8,8 @@ use nix::sys::resource::{Resource, UsageWho, getrlimit, getrusage};
 use nix::sys::statvfs::statvfs;
 use nix::sys::time::TimeValLike;
 
+use super::procfs::{SELF, read_stat, read_status};
+
 /// Resource usage of a process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ProcessUsage {
@@ -38,10 +40,10 @@ pub fn usage() -> ProcessUsage {
     });
     // Reading the folder opens one more.
     let files = fs::read_dir("/proc/self/fd").map_or(0, |files| files.count().saturating_sub(1));
+    let resident_kib = read_status(SELF).and_then(|status| status.vmrss);
     ProcessUsage {
         cpu: Duration::from_micros(u64::try_from(cpu).unwrap_or(0)),
-        memory: fs::read_to_string("/proc/self/status")
-            .map_or(0, |status| parse_size(&status, "VmRSS:")),
+        memory: resident_kib.unwrap_or(0) * 1024,
         files: files as u64,
         files_max: getrlimit(Resource::RLIMIT_NOFILE).map_or(0, |(soft, _)| soft),
     }
@@ -49,18 +51,8 @@ pub fn usage() -> ProcessUsage {
 
 /// Returns the size of the address space of this process and its limit, in bytes.
 pub fn read_address_space() -> Option<(u64, u64)> {
-    let status = fs::read_to_string("/proc/self/status").ok()?;
     let (limit, _) = getrlimit(Resource::RLIMIT_AS).ok()?;
-    Some((parse_size(&status, "VmSize:"), limit))
-}
-
-/// Returns a size in `/proc/self/status`, in bytes.
-fn parse_size(status: &str, field: &str) -> u64 {
-    let line = status.lines().find_map(|line| line.strip_prefix(field));
-    let kilobytes = line.and_then(|line| line.trim().strip_suffix(" kB"));
-    kilobytes
-        .and_then(|number| number.trim().parse().ok())
-        .map_or(0, |number: u64| number * 1024)
+    Some((read_stat(SELF)?.vsize, limit))
 }
 
 /// The space of the file system with this directory; none if the system does not tell.
@@ -87,9 +79,7 @@ mod tests {
         );
         let space = disk_space(Path::new("/")).expect("a file system");
         assert!(space.size > 0 && space.free <= space.size, "{space:?}");
-        assert_eq!(
-            parse_size("VmPeak:  9 kB\nVmRSS:\t  123 kB\n", "VmRSS:"),
-            123 * 1024
-        );
+        let (size, limit) = read_address_space().expect("a size");
+        assert!(usage.memory < size && size <= limit, "{size} {limit}");
     }
 }

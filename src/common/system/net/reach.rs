@@ -1,6 +1,5 @@
 //! Tests whether a new TCP connection works in both directions. It needs no certificate.
 
-use std::fs;
 use std::io::ErrorKind;
 use std::time::Duration;
 
@@ -14,19 +13,13 @@ use tokio::time::timeout;
 use oxetcd_base::cluster::Address;
 
 use super::connect::{ConnectError, ConnectOptions, connect_tcp};
+use crate::host::procfs::{TcpState, list_tcp_sockets};
 
 /// The timeout for each round trip. It allows for one lost SYN.
 const ROUND_TRIP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The time within which the kernel usually reports an expired `ROUND_TRIP_TIMEOUT`.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// The positions of two fields in a line of /proc/net/tcp.
-const STATE_COLUMN: usize = 3;
-const INODE_COLUMN: usize = 9;
-
-/// The state of a socket whose FIN the peer has acknowledged.
-const FIN_WAIT_2: &str = "05";
 
 /// Opens a connection to `address`, and closes it without sending data.
 ///
@@ -66,14 +59,11 @@ fn is_fin_acknowledged(stream: &TcpStream) -> bool {
     let (Ok(local), Ok(socket)) = (stream.local_addr(), fstat(stream)) else {
         return false;
     };
-    let family = if local.is_ipv4() { "tcp" } else { "tcp6" };
-    let table = fs::read_to_string(format!("/proc/self/net/{family}")).unwrap_or_default();
 
-    let inode = socket.st_ino.to_string();
-    table.lines().any(|line| {
-        let column = |index: usize| line.split_whitespace().nth(index);
-        column(INODE_COLUMN) == Some(inode.as_str()) && column(STATE_COLUMN) == Some(FIN_WAIT_2)
-    })
+    // A socket reaches this state once the peer has acknowledged its FIN.
+    list_tcp_sockets(local.ip())
+        .iter()
+        .any(|entry| entry.inode == socket.st_ino && entry.state == TcpState::FinWait2)
 }
 
 #[cfg(test)]

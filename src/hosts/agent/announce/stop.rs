@@ -6,12 +6,13 @@
 //! the service is still active. After a crash or an exit, the service is already inactive.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::time::Duration;
 
 use tokio::time::timeout;
 
 use oxetcd_fleet::report::StopCause;
+use oxetcd_system::host::cgroups::ControlGroups;
+use oxetcd_system::host::procfs::SELF;
 
 use crate::systemd::{Job, UnitState, list_jobs};
 
@@ -24,8 +25,8 @@ const INQUIRY_TIMEOUT: Duration = Duration::from_secs(3);
 /// Returns [`StopCause::Other`] if the service, or a unit that it is bound to, has crashed or exited.
 /// Returns `None` if the stop signal did not come from systemd, or systemd does not respond.
 pub(super) async fn find_cause(service: Option<&str>) -> Option<StopCause> {
-    let cgroups = fs::read_to_string("/proc/self/cgroup").ok()?;
-    let announcer = find_own_unit(&cgroups)?;
+    let cgroups = ControlGroups::read(SELF);
+    let announcer = cgroups.find_system_service()?;
 
     let inquiry = async {
         let jobs = list_jobs().await.ok()?;
@@ -83,17 +84,6 @@ fn find_job<'a>(jobs: &'a [Job], unit: &str) -> Option<&'a str> {
     Some(&job.kind)
 }
 
-/// Returns the system service that a process belongs to, from its `/proc/PID/cgroup`.
-fn find_own_unit(cgroups: &str) -> Option<&str> {
-    let paths = cgroups
-        .lines()
-        .filter(|line| line.starts_with("0::") || line.contains(":name=systemd:"));
-    paths
-        .filter(|path| !path.contains("/user@"))
-        .filter_map(|path| path.rsplit('/').next())
-        .find(|name| name.ends_with(".service"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::StopCause::{Other, Requested, Restart, Shutdown};
@@ -139,27 +129,6 @@ mod tests {
                 expected,
                 "{jobs} {web} {db}"
             );
-        }
-    }
-
-    #[test]
-    fn only_a_system_service_counts_as_the_own_unit() {
-        for (cgroups, expected) in [
-            (
-                "0::/system.slice/a.slice/a@web.service\n",
-                Some("a@web.service"),
-            ),
-            (
-                "2:cpu:/b.service\n1:name=systemd:/system.slice/a.service\n",
-                Some("a.service"),
-            ),
-            (
-                "0::/user.slice/user@1000.service/app.slice/a.service\n",
-                None,
-            ),
-            ("0::/user.slice/session-1.scope\n", None),
-        ] {
-            assert_eq!(find_own_unit(cgroups), expected);
         }
     }
 }

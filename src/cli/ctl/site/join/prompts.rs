@@ -10,6 +10,8 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::time::{Instant, sleep};
 
+use oxetcd_system::host::procfs::{find_parent, list_processes};
+
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy)]
@@ -38,10 +40,7 @@ pub(super) fn terminate(ssh: u32) {
 
 /// Lists the process `root` and its descendants.
 fn list_tree(root: u32) -> Vec<Process> {
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let all: Vec<Process> = entries
-        .filter_map(|entry| Process::read(entry.file_name().to_str()?.parse().ok()?))
-        .collect();
+    let all = Vec::from_iter(list_processes().filter_map(Process::read));
 
     let mut tree = Vec::from_iter(all.iter().copied().filter(|process| process.id == root));
     let mut visited = 0;
@@ -54,10 +53,7 @@ fn list_tree(root: u32) -> Vec<Process> {
 
 impl Process {
     fn read(id: u32) -> Option<Self> {
-        // The name in parentheses is followed by the state and the parent.
-        let status = fs::read_to_string(format!("/proc/{id}/stat")).ok()?;
-        let (_, fields) = status.rsplit_once(") ")?;
-        let parent = fields.split(' ').nth(1)?.parse().ok()?;
+        let parent = find_parent(id)?;
         Some(Self { id, parent })
     }
 

@@ -11,7 +11,7 @@ use nix::unistd::{Gid, Uid, User, geteuid, getgrouplist, setgid, setgroups, setu
 use oxetcd_lifecycle::bootstrap::Forecast;
 use oxetcd_system::config::sources::env::{self, Variables};
 use oxetcd_system::host::Failure;
-use oxetcd_system::host::systemd::{NextStart, PACKAGED_UNIT, UnitFiles, parse_unit};
+use oxetcd_system::host::systemd::{NextStart, PACKAGED_UNIT, UnitFiles};
 
 use super::process::EtcdProcess;
 
@@ -59,7 +59,7 @@ impl Launch {
     pub(super) fn find(id: Option<u32>, forecast: &mut Forecast) -> Result<Self, Failure> {
         let process = choose_process(id)?;
         let unit = match &process {
-            Some(process) => parse_unit(&process.cgroups),
+            Some(process) => process.cgroups.find_service().map(String::from),
             None => Some(PACKAGED_UNIT.to_owned()),
         };
         let unit = unit.unwrap_or_default();

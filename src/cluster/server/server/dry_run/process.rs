@@ -7,6 +7,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use oxetcd_system::config::EtcdFiles;
+use oxetcd_system::host::cgroups::ControlGroups;
+use oxetcd_system::host::procfs::{list_processes, read_status};
 
 /// The path of etcd's database file, relative to its data directory.
 const DATABASE: &str = "member/snap/db";
@@ -17,7 +19,7 @@ pub(super) struct EtcdProcess {
     pub(super) command: Vec<String>,
     pub(super) variables: BTreeMap<String, String>,
     pub(super) directory: PathBuf,
-    pub(super) cgroups: String,
+    pub(super) cgroups: ControlGroups,
     pub(super) user: u32,
     /// The process's group ids, starting with the primary group.
     pub(super) groups: Vec<u32>,
@@ -29,9 +31,9 @@ pub(super) struct EtcdProcess {
 impl EtcdProcess {
     /// Lists the running etcd processes that the current user may inspect.
     pub(super) fn list() -> Vec<Self> {
-        let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-        let ids = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
-        ids.filter_map(|id| Self::read(id).ok()).collect()
+        list_processes()
+            .filter_map(|id| Self::read(id).ok())
+            .collect()
     }
 
     /// Reads the details of process `id` from `/proc`.
@@ -61,16 +63,9 @@ impl EtcdProcess {
         let read = |name: &str| {
             fs::read(folder.join(name)).map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
         };
-        let status = read("status")?;
+        let status = read_status(id).ok_or_else(no_etcd)?;
         let command = read("cmdline")?;
         let variables = read("environ")?;
-
-        let read_ids = |field: &str| -> Vec<u32> {
-            let line = status.lines().find_map(|line| line.strip_prefix(field));
-            let ids = line.unwrap_or_default().split_whitespace();
-            ids.filter_map(|id| id.parse().ok()).collect()
-        };
-        let primary = read_ids("Gid:").into_iter().take(1);
 
         Ok(Self {
             id,
@@ -81,9 +76,9 @@ impl EtcdProcess {
             .map(|(name, value)| (name.to_owned(), value.to_owned()))
             .collect(),
             directory: fs::read_link(folder.join("cwd"))?,
-            cgroups: read("cgroup").unwrap_or_default(),
-            user: read_ids("Uid:").first().copied().ok_or_else(no_etcd)?,
-            groups: primary.chain(read_ids("Groups:")).collect(),
+            cgroups: ControlGroups::read(id),
+            user: status.ruid,
+            groups: [status.rgid].into_iter().chain(status.groups).collect(),
             files,
             database: identify(link)?,
         })

@@ -11,6 +11,8 @@ use std::path::{Path, PathBuf};
 use super::environment::{self, Environment};
 use crate::config::sources::protection;
 use crate::host::Failure;
+use crate::host::cgroups::ControlGroups;
+use crate::host::procfs::SELF;
 
 /// The directories of unit files and drop-ins, the highest priority first: systemd.unit(5).
 pub(super) const UNIT_PATHS: [&str; 13] = [
@@ -170,17 +172,7 @@ pub fn is_customized(unit: &str) -> bool {
 /// The service of this process, if systemd started it.
 pub(super) fn own_unit() -> Option<String> {
     std::env::var_os("INVOCATION_ID")?;
-    parse_unit(&fs::read_to_string("/proc/self/cgroup").ok()?)
-}
-
-/// The service of a control group, from the lines of `/proc/PID/cgroup`.
-pub fn parse_unit(cgroups: &str) -> Option<String> {
-    let is_systemd = |line: &&str| line.starts_with("0::") || line.contains(":name=systemd:");
-    cgroups.lines().filter(is_systemd).find_map(|line| {
-        let (_, path) = line.split_once(":/")?;
-        let unit = path.rsplit('/').next()?;
-        unit.ends_with(".service").then(|| unit.to_owned())
-    })
+    ControlGroups::read(SELF).find_service().map(String::from)
 }
 
 /// Reads the unit file and the drop-ins below `root`.
@@ -343,21 +335,5 @@ mod tests {
         assert_eq!(stale(root, &own), Some(String::from("ETCD_NAME")));
         put(root, "etc/default/etcd", "ETCD_NAME=n1\n");
         assert_eq!(stale(root, &own), None);
-    }
-
-    #[test]
-    fn the_unit_is_that_of_the_control_group() {
-        for (text, unit) in [
-            ("0::/system.slice/etcd.service\n", Some("etcd.service")),
-            (
-                "12:pids:/x.service\n1:name=systemd:/system.slice/etcd.service\n",
-                Some("etcd.service"),
-            ),
-            ("0::/user.slice/user-0.slice/session-1.scope\n", None),
-            ("0::/\n", None),
-            ("", None),
-        ] {
-            assert_eq!(parse_unit(text).as_deref(), unit, "{text}");
-        }
     }
 }

@@ -19,7 +19,7 @@ use sd_notify::NotifyState;
 use crate::config::sources::credentials;
 
 pub use drop_ins::{
-    check_environment, check_environment_files, is_customized, list_changed_variables, parse_unit,
+    check_environment, check_environment_files, is_customized, list_changed_variables,
 };
 pub use mounts::mount_data_if_requested;
 pub use next_start::{NextStart, PACKAGED_UNIT, UnitFiles};

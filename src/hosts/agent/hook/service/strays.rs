@@ -9,19 +9,18 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use oxetcd_base::util::tick::wait_for_tick;
+use oxetcd_system::host::cgroups::ControlGroups;
+use oxetcd_system::host::procfs::{SELF, find_parent, read_stat};
 use oxetcd_system::host::systemd::sandbox::is_service;
 
 use crate::hook::status::notify::Notify;
-use crate::hook::status::{HookStatus, StrayProcess, read_process_field};
+use crate::hook::status::{HookStatus, StrayProcess};
 
 /// The time that a process may outlive its command without a warning.
 const GRACE: Duration = Duration::from_secs(2);
 
 /// The interval at which the known processes are looked for again.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
-
-/// The number of the parent's ID among the fields of `/proc/PID/stat`: proc_pid_stat(5).
-const PARENT_FIELD: usize = 4;
 
 /// Looks for such processes after commands have ended. Never returns.
 pub(super) async fn watch_strays(notify: &Notify) {
@@ -83,19 +82,7 @@ pub(super) fn find_member_list() -> Option<PathBuf> {
         return None;
     }
 
-    let groups = fs::read_to_string("/proc/self/cgroup").ok()?;
-    let mut lists = groups.lines().filter_map(|line| {
-        let (_, rest) = line.split_once(':')?;
-        let (hierarchy, group) = rest.split_once(':')?;
-        let root = match hierarchy {
-            "" => "/sys/fs/cgroup",
-            "name=systemd" => "/sys/fs/cgroup/systemd",
-            _ => return None,
-        };
-        let list = PathBuf::from(format!("{root}{group}/cgroup.procs"));
-        group.ends_with(".service").then_some(list)
-    });
-    lists.find(|list| list.exists())
+    ControlGroups::read(SELF).find_member_list()
 }
 
 /// Lists the processes in `members` whose parent has ended, except this one and its wrappers.
@@ -103,9 +90,9 @@ fn list_orphans(members: &Path) -> BTreeSet<u32> {
     let text = fs::read_to_string(members).unwrap_or_default();
     let all = BTreeSet::from_iter(text.lines().filter_map(|line| line.parse::<u32>().ok()));
 
-    let find_parent = |id: &u32| read_process_field::<u32>(*id, PARENT_FIELD);
-    let own = Vec::from_iter(std::iter::successors(Some(std::process::id()), find_parent));
-    let is_orphan = |id: &&u32| find_parent(id).is_some_and(|parent| !all.contains(&parent));
+    let parent_of = |id: &u32| find_parent(*id);
+    let own = Vec::from_iter(std::iter::successors(Some(std::process::id()), parent_of));
+    let is_orphan = |id: &&u32| parent_of(id).is_some_and(|parent| !all.contains(&parent));
     let others = all.iter().filter(|id| !own.contains(id));
     others.filter(is_orphan).copied().collect()
 }
@@ -118,9 +105,8 @@ fn read_hook_name(process: u32) -> Option<String> {
 }
 
 fn describe(process: u32) -> Option<StrayProcess> {
-    let program = fs::read_to_string(format!("/proc/{process}/comm")).ok()?;
     Some(StrayProcess {
-        program: program.trim_end().to_owned(),
+        program: read_stat(process)?.comm,
         was_killed: false,
     })
 }

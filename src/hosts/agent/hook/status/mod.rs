@@ -23,7 +23,6 @@ mod unstarted;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
-use std::str::FromStr;
 
 use oxetcd_base::util::plural::counted;
 use oxetcd_fleet::hook_keys::HookSource;
@@ -32,6 +31,7 @@ use oxetcd_fleet::report::{
     FollowerFacts, NOT_RUNNING, Notices, RemovedHook, StepFailure, UP_TO_DATE, is_control,
 };
 use oxetcd_fleet::rollout::progress::HookProgress;
+use oxetcd_system::host::procfs::read_stat;
 
 pub use self::doubts::StrayProcess;
 pub use self::report::to_items;
@@ -608,15 +608,7 @@ pub(super) fn is_foreign(path: &Path) -> bool {
 
 /// Returns a process's start time in clock ticks since boot, or `None` if it does not exist.
 pub(super) fn started_at(process: u32) -> Option<u64> {
-    read_process_field(process, 22)
-}
-
-/// Returns a field of a process's `stat` file, by its number in proc_pid_stat(5).
-pub(super) fn read_process_field<T: FromStr>(process: u32, number: usize) -> Option<T> {
-    let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
-    // Skip the first two fields, because the parenthesized program name may contain spaces.
-    let (_, rest) = stat.rsplit_once(") ")?;
-    rest.split(' ').nth(number - 3)?.parse().ok()
+    read_stat(process).map(|stat| stat.starttime)
 }
 
 /// Returns the current Unix time in seconds.

@@ -2,6 +2,8 @@
 
 use std::path::{Component, Path, PathBuf};
 
+use oxetcd_system::host::procfs::MountInfo;
+
 /// The usual local types, and those that the kernel does not list as needing a block device.
 const LOCAL_TYPES: [&str; 6] = ["btrfs", "ext4", "jffs2", "ubifs", "xfs", "zfs"];
 
@@ -27,10 +29,10 @@ pub(super) struct FileSystem {
 }
 
 /// One line of `/proc/self/mountinfo`: proc(5).
-struct Mount<'t> {
-    device: &'t str,
+struct Mount {
+    device: String,
     path: PathBuf,
-    kind: &'t str,
+    kind: String,
     /// Whether the file system is writable, even if a sandbox has made this mount of it read-only.
     is_writable: bool,
 }
@@ -47,7 +49,7 @@ pub(super) fn select_local(
     let mounts = Vec::from_iter(mountinfo.lines().filter_map(Mount::parse));
     let (local, mut remote): (Vec<_>, Vec<_>) =
         mounts.iter().partition(|mount| mount.is_local(types));
-    remote.retain(|mount| !mount.is_root() && !VIRTUAL_TYPES.contains(&mount.kind));
+    remote.retain(|mount| !mount.is_root() && !VIRTUAL_TYPES.contains(&mount.kind.as_str()));
 
     // Read no link for which the kernel would ask a server, or mount something.
     let read_local_link = |path: &Path| {
@@ -64,7 +66,7 @@ pub(super) fn select_local(
         .iter()
         .chain(used)
         .flat_map(|path| path.ancestors().take(2));
-    let used_devices = Vec::from_iter(paths.filter_map(find_holder).map(|mount| mount.device));
+    let used_devices = Vec::from_iter(paths.filter_map(find_holder).map(|mount| &mount.device));
     let permanent_mounts = Vec::from_iter(permanent.iter().filter_map(|path| find_holder(path)));
 
     let mut selected: Vec<FileSystem> = Vec::new();
@@ -88,9 +90,9 @@ pub(super) fn select_local(
             }
             Some(known) => known.mount_points.push(mount.path.clone()),
             None => selected.push(FileSystem {
-                device: mount.device.to_owned(),
+                device: mount.device.clone(),
                 mount_points: vec![mount.path.clone()],
-                is_used: used_devices.contains(&mount.device),
+                is_used: used_devices.contains(&&mount.device),
                 is_permanent,
             }),
         }
@@ -122,30 +124,32 @@ fn resolve(path: &Path, read_link: impl Fn(&Path) -> Option<PathBuf>) -> PathBuf
     resolved
 }
 
-fn is_below(path: &Path, mounts: &[&Mount<'_>]) -> bool {
+fn is_below(path: &Path, mounts: &[&Mount]) -> bool {
     mounts.iter().any(|above| path.starts_with(&above.path))
 }
 
-fn find_mount<'m, 't>(mounts: &'m [Mount<'t>], path: &Path) -> Option<&'m Mount<'t>> {
+fn find_mount<'m>(mounts: &'m [Mount], path: &Path) -> Option<&'m Mount> {
     let above = mounts.iter().filter(|mount| path.starts_with(&mount.path));
     above.max_by_key(|mount| mount.path.as_os_str().len())
 }
 
-impl<'t> Mount<'t> {
-    fn parse(line: &'t str) -> Option<Self> {
-        let (mount, file_system) = line.split_once(" - ")?;
-        let path = mount.split(' ').nth(4)?;
-        let path = path
+impl Mount {
+    fn parse(line: &str) -> Option<Self> {
+        let mount = MountInfo::from_line(line).ok()?;
+        // The parser leaves the kernel's escapes in the path.
+        let path = mount
+            .mount_point
+            .to_str()?
             .replace(r"\040", " ")
             .replace(r"\011", "\t")
             .replace(r"\012", "\n")
             .replace(r"\134", r"\");
 
         Some(Self {
-            device: mount.split(' ').nth(2)?,
+            device: mount.majmin,
             path: PathBuf::from(path),
-            kind: file_system.split(' ').next()?,
-            is_writable: file_system.split(' ').nth(2)?.starts_with("rw"),
+            kind: mount.fs_type,
+            is_writable: mount.super_options.contains_key("rw"),
         })
     }
 
@@ -161,9 +165,9 @@ impl<'t> Mount<'t> {
 
         let has_block_device = types
             .lines()
-            .any(|line| line.strip_prefix('\t') == Some(self.kind));
-        let has_own_disk = has_block_device && !CLUSTER_TYPES.contains(&self.kind);
-        has_own_disk || LOCAL_TYPES.contains(&self.kind)
+            .any(|line| line.strip_prefix('\t') == Some(&self.kind));
+        let has_own_disk = has_block_device && !CLUSTER_TYPES.contains(&self.kind.as_str());
+        has_own_disk || LOCAL_TYPES.contains(&self.kind.as_str())
     }
 }
 

@@ -10,6 +10,8 @@ use std::io::{Read, Seek, SeekFrom};
 
 use nix::sys::signal::Signal;
 
+use oxetcd_system::host::procfs::{Status, find_parent, list_processes, read_status};
+
 /// The maximum number of bytes to read from nginx's error log.
 const LOG_BYTES_MAX: u64 = 1 << 20;
 
@@ -44,18 +46,15 @@ impl Master {
             Program::Nginx => Signal::SIGHUP,
             Program::Haproxy => Signal::SIGUSR2,
         };
-        defers_signal(&read_proc(self.pid, "status"), signal)
+        read_status(self.pid).is_some_and(|status| defers_signal(&status, signal))
     }
 
     /// Returns a number that changes whenever the master has woken up, as for a signal.
     pub(super) fn count_wakeups(self) -> Option<u64> {
-        let status = read_proc(self.pid, "status");
+        let status = read_status(self.pid)?;
 
         // Count preemptions too, because a master on a busy host may not have slept again yet.
-        ["voluntary_ctxt_switches", "nonvoluntary_ctxt_switches"]
-            .iter()
-            .map(|name| find_field(&status, name)?.parse::<u64>().ok())
-            .sum()
+        Some(status.voluntary_ctxt_switches? + status.nonvoluntary_ctxt_switches?)
     }
 
     /// Lists the process IDs of the workers. Leaves out those of nginx that are shutting down.
@@ -76,16 +75,14 @@ impl Master {
     }
 
     fn list_children(self) -> Vec<u32> {
-        let parent = self.pid.to_string();
+        let parent = self.pid;
         if let Ok(children) = fs::read_to_string(format!("/proc/{parent}/task/{parent}/children")) {
             return children.split_whitespace().flat_map(str::parse).collect();
         }
 
         // The list of children is an optional feature of the kernel.
-        let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-        entries
-            .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
-            .filter(|pid| find_field(&read_proc(*pid, "status"), "PPid") == Some(&*parent))
+        list_processes()
+            .filter(|pid| find_parent(*pid) == Some(parent))
             .collect()
     }
 
@@ -110,20 +107,10 @@ pub(super) fn read_appended(log: &File) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// Returns whether `signal` is pending, blocked or ignored, according to a `/proc/PID/status`.
-fn defers_signal(status: &str, signal: Signal) -> bool {
+/// Returns whether `signal` is pending, blocked or ignored.
+fn defers_signal(status: &Status, signal: Signal) -> bool {
     let bit = 1 << (signal as u32 - 1);
-    ["ShdPnd", "SigBlk", "SigIgn"]
-        .iter()
-        .filter_map(|name| u128::from_str_radix(find_field(status, name)?, 16).ok())
-        .any(|mask| mask & bit != 0)
-}
-
-fn find_field<'a>(status: &'a str, name: &str) -> Option<&'a str> {
-    status
-        .lines()
-        .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
-        .map(str::trim)
+    (status.shdpnd | status.sigblk | status.sigign) & bit != 0
 }
 
 /// Reads a file of a process. The text is empty if the process is gone.

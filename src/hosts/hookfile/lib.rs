@@ -7,7 +7,7 @@
 //! - `offline` renders a hook from keys in memory.
 //! - `steps` finds the commands that an edit of a hook makes necessary.
 //! - `path_claims` finds the paths that cannot exist together.
-//! - `units` relates paths to the units of systemd.
+//! - `units` relates paths to the units of systemd, and `unit_calls` finds the units that a command names.
 //! - `leftovers` describes the files that stay when no hook names them any more.
 //! - `compat` has the announcer for older hosts.
 
@@ -20,6 +20,7 @@ pub mod render;
 pub mod schema;
 pub mod site;
 pub mod steps;
+pub mod unit_calls;
 pub mod units;
 pub mod wanted;
 

@@ -115,35 +115,6 @@ pub fn list_named_units(hook: &Hook) -> &[String] {
     }
 }
 
-/// Lists the units that `command` passes to `systemctl` or `service` with a verb that `is_verb`
-/// accepts. The names lack the suffix `.service`.
-pub fn list_called_units(command: &str, is_verb: fn(&str) -> bool) -> Vec<&str> {
-    let mut units = Vec::new();
-    for call in command.split([';', '&', '|', '\n']) {
-        let words = call
-            .split_whitespace()
-            .map(|word| word.trim_matches(['"', '\'', '(', ')']));
-
-        let mut arguments = words
-            .clone()
-            .skip_while(|word| word.rsplit('/').next() != Some("service"))
-            .skip(1);
-        if let Some(unit) = arguments.next()
-            && arguments.next().is_some_and(is_verb)
-        {
-            units.push(unit.trim_end_matches(".service"));
-        }
-
-        let operands = words
-            .skip_while(|word| !word.ends_with("systemctl"))
-            .skip_while(|word| !is_verb(word))
-            .skip(1)
-            .filter(|word| !word.starts_with('-'));
-        units.extend(operands.map(|unit| unit.trim_end_matches(".service")));
-    }
-    units
-}
-
 pub fn is_shared_type(unit: &str) -> bool {
     unit.rsplit_once('.')
         .is_some_and(|(_, kind)| SHARED_TYPES.contains(&kind))

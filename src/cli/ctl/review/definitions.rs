@@ -17,6 +17,7 @@ use oxetcd_hookfile::schema::advice::list_advice;
 use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_hookfile::schema::key_hook::{KeyHookError, parse_key_hook};
 use oxetcd_hookfile::schema::path_item::find_item_node;
+use oxetcd_hookfile::unit_calls::list_called_units;
 use oxetcd_template::watched::tree::is_within;
 
 use super::Checker;
@@ -339,14 +340,10 @@ fn list_new_services<'c>(changes: &'c [HookChange<'_>]) -> BTreeSet<(&'c str, &'
     services
 }
 
-/// Returns whether the hook's command passes the unit `name` to `systemctl`.
+/// Returns whether the hook's command passes the unit `name` to `systemctl` or `service`.
 fn controls_unit(hook: &Hook, name: &str) -> bool {
-    let line = hook.words.join(" ");
-    line.split([';', '&', '|', '\n']).any(|command| {
-        let words = command.split_whitespace();
-        let mut arguments = words.skip_while(|word| !word.ends_with("systemctl"));
-        arguments.any(|word| word.trim_end_matches(".service") == name)
-    })
+    let units = list_called_units(&hook.words.join(" "), |_| true);
+    units.iter().any(|unit| unit == name)
 }
 
 /// Returns the severity of a hook that a host would reject. Only a trusted host causes a refusal,

@@ -3,6 +3,7 @@
 use super::file::{HOST_IN_KEY, Hook};
 use super::odd_key::warn_of_odd_key;
 use super::warnings::SettingWarning;
+use crate::unit_calls::list_called_units;
 
 /// Returns the warnings about odd keys and fragile commands. Working hooks can have both, so these
 /// warnings never fail a check, even with `--strict`.
@@ -80,14 +81,7 @@ fn warn_of_ignored_failures(hook: &Hook) -> Vec<SettingWarning> {
 
 /// Returns whether a command restarts a fixed unit, with `systemctl` or `service`.
 fn restarts_unit(command: &[String]) -> bool {
-    command.join(" ").split([';', '&', '|', '\n']).any(|call| {
-        let words = call
-            .split_whitespace()
-            .take_while(|word| !word.starts_with('#'));
-        let mut arguments =
-            words.skip_while(|word| !matches!(to_program(word), "systemctl" | "service"));
-        !call.contains("ETCD_WATCH_") && arguments.any(|word| word.ends_with("restart"))
-    })
+    !list_called_units(&command.join(" "), |verb| verb.ends_with("restart")).is_empty()
 }
 
 /// Returns whether a command is a shell script that goes on to its next line after a failure.

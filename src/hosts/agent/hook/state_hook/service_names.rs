@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use oxetcd_client::Client;
 use oxetcd_client::report::read_own_report;
 use oxetcd_fleet::report::Item;
-use oxetcd_hookfile::units::list_called_units;
+use oxetcd_hookfile::unit_calls::list_called_units;
 
 use crate::hook::plan::state::StatePlan;
 use crate::services::{is_incomplete, is_named, warn_of_unknown_names};
@@ -74,12 +74,12 @@ impl ServiceNames {
 }
 
 /// Lists the units outside `services` that `command` may stop or restart with `systemctl` or `service`.
-fn list_other_stopped_units<'a>(command: &'a str, services: &[String]) -> Vec<&'a str> {
+fn list_other_stopped_units(command: &str, services: &[String]) -> Vec<String> {
     let mut units = list_called_units(command, may_stop);
     units.retain(|unit| {
         !services
             .iter()
-            .any(|name| name.trim_end_matches(".service") == *unit)
+            .any(|name| name.trim_end_matches(".service") == unit)
     });
     units
 }
@@ -92,14 +92,19 @@ fn may_stop(verb: &str) -> bool {
 
 /// Returns one of `units` that has an announcer which no name in `services` matches.
 fn find_unprotected<'a>(
-    units: &[&'a str],
+    units: &'a [String],
     services: &[String],
     announcers: &[Item],
 ) -> Option<&'a str> {
     announcers
         .iter()
         .filter(|item| !services.iter().any(|name| is_named(item, name)))
-        .find_map(|item| units.iter().copied().find(|unit| is_named(item, unit)))
+        .find_map(|item| {
+            units
+                .iter()
+                .map(String::as_str)
+                .find(|unit| is_named(item, unit))
+        })
 }
 
 #[cfg(test)]
@@ -127,6 +132,7 @@ mod tests {
             ("cron", "service web restart", Some("web")),
             ("cron", "sudo /usr/sbin/service web stop", Some("web")),
             ("cron", "service web reload; service cron restart", None),
+            ("cron", "systemctl --user restart web", None),
             ("cron", "/opt/deploy", None),
             ("cron web.service", "systemctl restart cron web", None),
         ] {

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use oxetcd_fleet::rollout::advice::quote;
 use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_hookfile::schema::unit_action::to_unit_name;
-use oxetcd_hookfile::units::list_called_units;
+use oxetcd_hookfile::unit_calls::list_called_units;
 
 use super::Statuses;
 use crate::systemd::{Activity, BusError, UnitState, UnitWatch};
@@ -37,8 +37,9 @@ impl HookUnits {
 
         let command = hook.words.join(" ");
         let may_start = |verb: &str| verb.ends_with("start") || verb.ends_with("reload");
-        let services = hook.turn.services.iter().flatten().map(String::as_str);
-        let names = services.chain(list_called_units(&command, may_start));
+        let started = list_called_units(&command, may_start);
+        let services = hook.turn.services.iter().flatten();
+        let names = services.chain(&started).map(String::as_str);
 
         let mut mentioned = Vec::from_iter(names.filter_map(to_unit_name));
         mentioned.retain(|unit| !controlled.contains(unit));

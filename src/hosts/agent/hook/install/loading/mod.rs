@@ -88,7 +88,8 @@ async fn load(plan: &StatePlan, spec: CommandSpec, runner: &CommandRunner) -> Re
     }
 
     let reload = turn.and_then(UnitTurn::describe_reload);
-    let words = reload.unwrap_or_else(|| split_words(&spec));
+    let line = reload.map_or_else(|| join_words(&spec), |words| words.join(" "));
+    let words = split_words(&line);
     let dests: Vec<PathBuf> = plan.files.iter().map(|file| file.dest.clone()).collect();
     let preparing = async {
         let unread = plan.unit_files.load(&dests, &words).await;
@@ -98,7 +99,7 @@ async fn load(plan: &StatePlan, spec: CommandSpec, runner: &CommandRunner) -> Re
                 run_systemctl(&["reset-failed", "--", unit]).await;
             }
         }
-        (unread, ReloadWatch::start_all(&dests, &words).await)
+        (unread, ReloadWatch::start_all(&dests, &line).await)
     };
     let (unread, reloads) = runner.supervise(None, Box::pin(preparing)).await?;
 
@@ -138,15 +139,17 @@ async fn run_if_any(spec: CommandSpec, runner: &CommandRunner) -> Result<(), Out
     runner.run(spec).await
 }
 
+fn join_words(spec: &CommandSpec) -> String {
+    Vec::from_iter(spec.words.iter().filter_map(|word| word.to_str())).join(" ")
+}
+
 /// Splits a command, including a shell script in its arguments, into words without quotes and
 /// operators. The words only tell which units to look at, so this need not be exact.
-fn split_words(spec: &CommandSpec) -> Vec<String> {
+fn split_words(command: &str) -> Vec<String> {
     let is_separator = |letter: char| letter.is_whitespace() || ";&|()<>'\"`".contains(letter);
 
-    spec.words
-        .iter()
-        .filter_map(|argument| argument.to_str())
-        .flat_map(|argument| argument.split(is_separator))
+    command
+        .split(is_separator)
         .filter(|word| !word.is_empty())
         .map(String::from)
         .collect()

@@ -8,6 +8,7 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use tokio::time::{Instant, sleep};
 
+use oxetcd_hookfile::unit_calls::list_called_units;
 use oxetcd_system::host::stderr;
 
 use super::master::{Master, Program, read_appended};
@@ -48,10 +49,10 @@ pub(super) struct ReloadWatch {
 
 impl ReloadWatch {
     /// Starts a watch for each running balancer that a hook with these files and this command may reload.
-    pub(super) async fn start_all(dests: &[PathBuf], command: &[String]) -> Vec<Self> {
+    pub(super) async fn start_all(dests: &[PathBuf], command: &str) -> Vec<Self> {
         let mut watches = Vec::new();
         for unit in list_candidates(dests, command) {
-            watches.extend(Self::start(unit).await);
+            watches.extend(Self::start(&unit).await);
         }
         watches
     }
@@ -201,28 +202,25 @@ impl ReloadWatch {
 
 /// Lists the units that a hook may reload. A wrong guess is harmless, because a unit counts only if
 /// it runs a balancer, and is reloaded during the command.
-fn list_candidates<'a>(dests: &[PathBuf], command: &'a [String]) -> BTreeSet<&'a str> {
+fn list_candidates(dests: &[PathBuf], command: &str) -> BTreeSet<String> {
     let is_mentioned = |unit: &&str| {
-        command.iter().any(|word| word.contains(unit))
+        command.contains(unit)
             || dests
                 .iter()
                 .any(|dest| dest.iter().any(|part| part == *unit))
     };
     let mut units = BTreeSet::new();
     if !command.is_empty() {
-        units.extend(PACKAGED_UNITS.into_iter().filter(is_mentioned));
+        units.extend(
+            PACKAGED_UNITS
+                .into_iter()
+                .filter(is_mentioned)
+                .map(String::from),
+        );
     }
 
-    for call in command.split(|word| word.ends_with("systemctl")).skip(1) {
-        let operands = call
-            .iter()
-            .skip_while(|word| !is_reload_verb(word) && !is_kill(word))
-            .skip(1);
-        let names = operands
-            .filter(|word| !word.starts_with('-'))
-            .take_while(|word| !word.contains(['/', '$', '=']));
-        units.extend(names.map(|name| name.trim_end_matches(".service")));
-    }
+    let may_reload = |verb: &str| is_reload_verb(verb) || verb == "kill";
+    units.extend(list_called_units(command, may_reload));
     units
 }
 
@@ -293,15 +291,21 @@ mod tests {
                 "/bin/systemctl -q reload-or-restart --no-block a@1 b",
                 &["a@1", "b"],
             ),
-            ("/etc/a", "systemctl reload a systemctl restart b", &["a"]),
+            ("/etc/a", "systemctl reload a; systemctl restart b", &["a"]),
             ("/etc/a", "systemctl kill --signal=HUP lb", &["lb"]),
+            ("/etc/a", "systemctl kill -s HUP lb", &["lb"]),
             ("/etc/a", "service haproxy reload", &["haproxy"]),
+            ("/etc/a", "service lb reload", &["lb"]),
+            ("/etc/a", "systemctl --user reload lb", &[]),
             ("/etc/nginx/conf.d/a.conf", "/opt/apply", &["nginx"]),
             ("/etc/nginx/conf.d/a.conf", "", &[]),
-            ("/etc/a", "systemctl daemon-reload systemctl restart a", &[]),
+            (
+                "/etc/a",
+                "systemctl daemon-reload; systemctl restart a",
+                &[],
+            ),
         ] {
-            let words = Vec::from_iter(command.split_whitespace().map(String::from));
-            let units = list_candidates(&[dest.into()], &words);
+            let units = list_candidates(&[dest.into()], command);
             assert_eq!(Vec::from_iter(units), expected, "{command}");
         }
     }

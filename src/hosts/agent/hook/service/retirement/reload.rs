@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use oxetcd_hookfile::schema::file::Hook;
+use oxetcd_hookfile::unit_calls::list_called_units;
 use oxetcd_hookfile::units::list_named_units;
 
 /// The units that read all files of the directory `/etc/UNIT`, whatever the hook's command is.
@@ -36,21 +37,14 @@ impl Reload {
 
     fn infer(command: &[String], dests: &[PathBuf]) -> Self {
         let line = command.join(" ");
-        let mut units = BTreeSet::new();
-        let mut reloads = false;
-        let mut disrupts = false;
+        let loads_files = |verb: &str| verb.ends_with("restart") || is_reload(verb);
+        let mut units = BTreeSet::from_iter(list_called_units(&line, loads_files));
 
-        for call in line.split([';', '&', '|', '\n']) {
-            let words = Vec::from_iter(
-                call.split_whitespace()
-                    .map(|word| word.trim_matches(['"', '\'', '(', ')'])),
-            );
-            units.extend(list_units(&words));
-            reloads |= words.iter().copied().any(is_reload);
-            disrupts |= words.iter().copied().any(is_disruptive);
-        }
+        // Judge all words, because other programs reload and restart too.
+        let mut words =
+            line.split(|letter: char| letter.is_whitespace() || ";&|()'\"".contains(letter));
+        let is_command_safe = words.clone().any(is_reload) && !words.any(is_disruptive);
 
-        let is_command_safe = reloads && !disrupts;
         let is_opaque = units.is_empty() && !is_command_safe && !command.is_empty();
         if is_opaque {
             for unit in PACKAGED_UNITS {
@@ -65,32 +59,6 @@ impl Reload {
             is_command_safe,
         }
     }
-}
-
-/// Lists the units that one call of `systemctl` or `service` reloads or restarts.
-fn list_units(words: &[&str]) -> Vec<String> {
-    let find = |program| words.iter().position(|word| to_name(word) == program);
-    let loads_files = |verb: &str| verb.ends_with("restart") || is_reload(verb);
-
-    let mut operands = Vec::new();
-    if let Some(position) = find("systemctl")
-        && !words.contains(&"--user")
-    {
-        let arguments = words[position..].iter().copied();
-        operands.extend(arguments.skip_while(|word| !loads_files(word)).skip(1));
-    } else if let Some(position) = find("service")
-        && let [_, unit, verb, ..] = words[position..]
-        && loads_files(verb)
-    {
-        operands.push(unit);
-    }
-
-    operands
-        .into_iter()
-        .filter(|word| !word.starts_with('-'))
-        .take_while(|word| !word.contains(['/', '$', '>', '<', '#', '\\']))
-        .map(|unit| unit.trim_end_matches(".service").to_owned())
-        .collect()
 }
 
 fn is_reload(word: &str) -> bool {

@@ -3,12 +3,14 @@
 use std::fs;
 use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 
 use clap::{ArgMatches, Command};
 use ring::rand::{SecureRandom, SystemRandom};
 use serde_json::json;
 
 use oxetcd_base::cluster::secret::Secret;
+use oxetcd_base::util::user_file;
 
 use super::token::MEMBER_SECRET_FILE;
 use crate::{Exit, GlobalOptions};
@@ -66,7 +68,7 @@ fn find_overwritten() -> Option<String> {
         return None;
     }
 
-    let secrets = fs::read_to_string(RUNNING_SECRET_FILE).ok()?;
+    let secrets = user_file::read(Path::new(RUNNING_SECRET_FILE), user_file::SIZE_MAX).ok()?;
     Secret::parse_list(&secrets).ok()?;
     Some(secrets)
 }

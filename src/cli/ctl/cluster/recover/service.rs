@@ -1,6 +1,5 @@
 //! Compares a recovery with what `etcd.service` is on this host, before anything is stopped.
 
-use std::fs;
 use std::net::{TcpStream, ToSocketAddrs};
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -8,6 +7,7 @@ use std::slice;
 use std::time::Duration;
 
 use oxetcd_base::cluster::Address;
+use oxetcd_base::util::user_file;
 use oxetcd_lifecycle::bootstrap::{StoredMember, find_stored_member, rearm_options};
 use oxetcd_lifecycle::membership::worker_trust::{WorkerTrust, parse_token};
 use oxetcd_system::config::{MemberConfig, UNIT_DATA_DIR};
@@ -127,7 +127,7 @@ impl Service {
 
         // The worker may have got a new token since it started.
         let file = config.managed.token_file.as_ref();
-        let text = file.and_then(|file| fs::read_to_string(file).ok());
+        let text = file.and_then(|file| user_file::read(file, user_file::SIZE_MAX).ok());
         if let Some(token) = text.and_then(|text| parse_token(&text).ok())
             && trust.is_replaced_by(&token)
         {

@@ -24,6 +24,7 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::Interval;
 
 use oxetcd_base::util::tick::aligned_interval;
+use oxetcd_base::util::user_file;
 use oxetcd_client::Client;
 use oxetcd_fleet::report::Leftover;
 use oxetcd_hookfile::leftovers::{LEFTOVER_INTERVAL, describe_paths};
@@ -183,7 +184,10 @@ impl Removals {
         }
 
         let saved = if hook.prunes && hook.source.is_none() {
-            fs::read_to_string(self.directory.join(format!("{name}.yaml"))).and_then(|text| {
+            let path = self.directory.join(format!("{name}.yaml"));
+            let text =
+                user_file::read_bytes(&path, user_file::SIZE_MAX).and_then(user_file::decode);
+            text.and_then(|text| {
                 let note = Note::new(&self.directory, Definition::File(text), State::Defined);
                 note.save(&self.state, name)
             })

@@ -6,6 +6,7 @@ use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
 
+use oxetcd_base::util::user_file;
 use oxetcd_hookfile::schema::directory::check_private_file;
 use oxetcd_hookfile::schema::file::{Hook, KeySource, parse};
 
@@ -123,7 +124,8 @@ impl Note {
 
     pub(super) fn parse_hook(&self) -> Option<Hook> {
         match &self.definition {
-            Definition::File(text) => parse(text).ok(),
+            // A stored text may still have the byte order mark of its file.
+            Definition::File(text) => parse(&user_file::decode(text).ok()?).ok(),
             Definition::Key(source) => source.parse().ok(),
             Definition::Omitted => None,
         }

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use oxetcd_fleet::masking::Secrets;
 use oxetcd_template::site::VarValue;
 
-use super::diff::to_text;
 use super::former_values::MASK;
 use super::model::{CommandKind, Plan, PlanInput};
 use super::version::Keys;
@@ -53,13 +52,7 @@ pub(super) fn hide(plan: &mut Plan, secrets: &Keys, input: &PlanInput<'_>) {
 impl<'a> Copies<'a> {
     /// Collects the new and the stored values of `secrets`.
     fn new(secrets: &'a Keys, input: &PlanInput<'_>) -> Self {
-        let public = Vec::from_iter(
-            input
-                .compiled
-                .keys
-                .values()
-                .filter_map(|value| to_text(value)),
-        );
+        let public = input.list_public_texts();
 
         let mut copies = Self::default();
         for (key, value) in secrets {

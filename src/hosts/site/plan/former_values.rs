@@ -3,7 +3,6 @@
 use oxetcd_fleet::masking::Secrets;
 use oxetcd_template::site::VarValue;
 
-use super::diff::to_text;
 use super::model::{Action, CommandKind, FileChange, Plan, PlanInput};
 use super::version::Keys;
 
@@ -92,13 +91,7 @@ pub(super) fn hide_values(plan: &mut Plan, known: &Secrets, is_any_unknown: bool
 
 /// Adds the new and the stored values of `secrets` to `known`. This searches all of the site's public files.
 pub(super) fn add_values(known: &mut Secrets, secrets: &Keys, input: &PlanInput<'_>) {
-    let public = Vec::from_iter(
-        input
-            .compiled
-            .keys
-            .values()
-            .filter_map(|value| to_text(value)),
-    );
+    let public = input.list_public_texts();
 
     for (key, value) in secrets {
         let stored = input.stored.keys.get(key);

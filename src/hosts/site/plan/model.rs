@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use oxetcd_fleet::site::{SiteStatus, StoredSite};
 
+use super::diff::to_text;
 use crate::{Compiled, Diagnostic, SuppliedSecrets};
 
 pub(super) const IF_PATHS_CHANGE: &str = "unless the host already has this state";
@@ -16,6 +17,14 @@ pub struct PlanInput<'a> {
     pub secrets: &'a SuppliedSecrets,
     /// The hosts that need not have joined.
     pub allowed_missing: &'a [String],
+}
+
+impl PlanInput<'_> {
+    /// Lists the texts that every reader of the new site can see.
+    pub(super) fn list_public_texts(&self) -> Vec<&str> {
+        let values = self.compiled.keys.values();
+        values.filter_map(|value| to_text(value)).collect()
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -88,3 +88,17 @@ fn an_older_copy_is_refused() {
     cluster.members[0].set("/later", "1");
     assert_refused(&mut cluster, "m0.etcd", "holds an older copy");
 }
+
+#[test]
+fn a_record_that_cannot_be_written_is_written_later() {
+    let mut cluster = Cluster::start(1);
+    let record = cluster.directory().join("record");
+    std::fs::create_dir(&record).expect("a directory in the place of the record");
+    restart(&mut cluster, "m0.etcd");
+    cluster.wait_for(0, |member| member.log().contains("not recorded yet"));
+    cluster.wait_for(0, has_keys);
+
+    std::fs::remove_dir(&record).expect("an empty directory");
+    cluster.wait_for(0, |_| record.is_file());
+    assert_refused(&mut cluster, "new", "has none");
+}

@@ -5,8 +5,10 @@
 
 use std::ffi::OsString;
 use std::fs;
+use std::io;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use tracing::warn;
 
@@ -19,6 +21,8 @@ use super::inspection::find_stored_member;
 
 /// The variable in which `etcd.service` names the file of the record.
 const VARIABLE: &str = "OXETCD_DATA_DIR_RECORD";
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The file with the path of the data directory that the service last ran with.
 pub struct DirectoryRecord {
@@ -64,16 +68,28 @@ impl DirectoryRecord {
         )))
     }
 
-    /// Records the directory with which the service has started.
-    pub fn save(&self, path: &Path) {
+    /// Records the directory with which the service has started. Must be called on a tokio runtime.
+    ///
+    /// A full disk must not keep a member from serving, so a write that fails is repeated until it succeeds.
+    pub fn save(self, path: &Path) {
         let path = resolve(path);
         if self.recorded.as_ref() == Some(&path) {
             return;
         }
-        // A full disk must not keep a member from serving.
-        if let Err(error) = atomic_file::write(&self.file, path.as_os_str().as_bytes(), PRIVATE) {
-            warn!(file = %self.file.display(), %error, "data directory not recorded");
-        }
+        let Err(error) = self.write(&path) else {
+            return;
+        };
+
+        warn!(file = %self.file.display(), %error, "data directory not recorded yet, retrying");
+        tokio::spawn(async move {
+            while self.write(&path).is_err() {
+                tokio::time::sleep(RETRY_INTERVAL).await;
+            }
+        });
+    }
+
+    fn write(&self, path: &Path) -> io::Result<()> {
+        atomic_file::write(&self.file, path.as_os_str().as_bytes(), PRIVATE).map(drop)
     }
 }
 

@@ -176,3 +176,55 @@ fn a_forgotten_force_keeps_later_keys_and_a_restore() {
     cluster.members[0].start();
     cluster.wait_for(0, |member| has(member, "kept"));
 }
+
+/// Waits until member 2 has recorded all three members, and stops it.
+fn stop_last_of_three(cluster: &mut Cluster) {
+    let record = cluster.directory().join("m2.etcd/members");
+    cluster.wait_for(2, |_| {
+        let text = fs::read_to_string(&record).unwrap_or_default();
+        ["\"m0\"", "\"m1\"", "\"m2\""]
+            .iter()
+            .all(|name| text.contains(name))
+    });
+    cluster.members[2].kill();
+}
+
+#[test]
+fn force_new_cluster_is_refused_while_the_others_have_a_quorum() {
+    let mut cluster = Cluster::start_with(3, &[QUICK_ELECTIONS]);
+    stop_last_of_three(&mut cluster);
+    cluster.members[2].add_argument("-force-new-cluster");
+    let log = cluster.members[2].start_failing(78);
+    assert!(log.contains("would split a cluster"), "{log}");
+
+    // The member still belongs to its cluster.
+    cluster.members[2].remove_argument("-force-new-cluster");
+    cluster.members[2].start();
+    cluster.wait_for(0, |member| member.try_set("/whole", "1"));
+    cluster.wait_for(2, |member| has(member, "whole"));
+
+    // One other member is no quorum.
+    cluster.members[1].kill();
+    cluster.members[2].kill();
+    cluster.members[2].add_argument("-force-new-cluster");
+    cluster.members[2].start();
+    cluster.wait_for_size(2, 1);
+    cluster.wait_for(2, |member| has(member, "whole"));
+}
+
+#[test]
+fn force_new_cluster_accepts_the_copy_of_a_running_member() {
+    let mut cluster = Cluster::start_with(3, &[QUICK_ELECTIONS]);
+    let mut copy = Cluster::prepare(1, &["-force-new-cluster"]);
+    cluster.wait_for(2, |member| has(member, "formed"));
+    stop_last_of_three(&mut cluster);
+    let target = copy.directory().join("m0.etcd");
+    succeed(&cluster, &format!("cp -a m2.etcd '{}'", target.display()));
+    cluster.members[2].start();
+    cluster.wait_for(2, |member| has(member, "formed"));
+
+    copy.members[0].start();
+    copy.wait_for_size(0, 1);
+    copy.wait_for(0, |member| has(member, "formed"));
+    cluster.wait_for_size(2, 3);
+}

@@ -14,6 +14,7 @@
 //! - `inspection`: a read-only look at the directory of a running member.
 //! - `heal`: a member whose data is damaged comes back as a new identity.
 //! - `force_new_cluster`: a member of a lost cluster becomes the only one of a new cluster; so does a backup.
+//! - `old_cluster`: `-force-new-cluster` splits no cluster that has its quorum.
 //! - `forced`: `-force` and `-force-new-cluster` act once.
 //! - `moved_directory`: a service whose data directory has changed leaves no keys behind.
 //! - `discovery`: `search` finds a cluster by a discovery token; `token` is the token's directory at the discovery
@@ -30,6 +31,7 @@ mod joint_restore;
 pub mod local;
 mod moved_directory;
 mod name;
+mod old_cluster;
 mod peer_url;
 pub mod plan;
 mod staged_restore;
@@ -107,6 +109,9 @@ pub async fn start_host(
         peer_url: peer_url.clone(),
     };
     let force_new_cluster = forced::check_new_cluster(config, &directory)?;
+    if force_new_cluster {
+        old_cluster::check_lost(&directory, &spec_of(config.name.clone()), access).await?;
+    }
     let state = match recover(&mut directory, limits, config.force)? {
         LogCondition::Whole(state) => state.map(|state| *state),
         LogCondition::Damaged(damage) if force_new_cluster => {

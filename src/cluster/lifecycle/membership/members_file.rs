@@ -54,24 +54,27 @@ pub fn read_own_record(directory: &DataDir) -> Result<Option<Member>, StorageErr
 ///
 /// [`StorageError::Io`]: the disk failed.
 pub fn known_members(directory: &DataDir) -> Result<Option<Vec<Member>>, StorageError> {
+    let own = directory.identity().map(|identity| identity.id);
+    let old = directory
+        .successor()
+        .map(|successor| successor.succession.old);
+
+    let mut members = read_members(directory)?;
+    if let Some(members) = &mut members {
+        members.retain(|member| ![own, old].contains(&Some(member.id)));
+    }
+    Ok(members)
+}
+
+/// Works like [`known_members`], but includes the member of the directory.
+pub(crate) fn read_members(directory: &DataDir) -> Result<Option<Vec<Member>>, StorageError> {
     let Some(json) = Note::Members.load(&directory.disk())? else {
         return Ok(None);
     };
-    let identity = directory.identity();
-    let successor = directory.successor();
-    let own = identity.and_then(|identity| identity.cluster);
-    let own = own.or(successor.map(|successor| successor.cluster));
-    let old = successor.map(|successor| successor.succession.old);
-    let ids = [identity.map(|identity| identity.id), old];
+    let own = directory.identity().and_then(|identity| identity.cluster);
+    let own = own.or(directory.successor().map(|successor| successor.cluster));
     match api::decode_member_list(&json) {
-        Ok(list) if Some(list.cluster) == own => {
-            let others = list.members.into_iter();
-            Ok(Some(
-                others
-                    .filter(|other| !ids.contains(&Some(other.id)))
-                    .collect(),
-            ))
-        }
+        Ok(list) if Some(list.cluster) == own => Ok(Some(list.members)),
         Ok(_) => Ok(None),
         Err(error) => {
             warn!(%error, "recorded members cannot be read, -peers is used");

@@ -1,5 +1,8 @@
 //! Probes of peer ports that change nothing: which cluster is at an address, and whether it would admit this host.
 
+use std::net::{TcpStream, ToSocketAddrs};
+use std::time::Duration;
+
 use oxetcd_base::cluster::{
     Address, AdmissionChain, ClusterId, MemberKey, MemberSpec, RefusalKind,
 };
@@ -9,6 +12,8 @@ use oxetcd_system::host::Failure;
 
 use super::access::PeerAccess;
 use super::client::{Applicant, JoinFailure, RetryPolicy, request_admission};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The state of the host at a peer address.
 #[derive(Debug, PartialEq, Eq)]
@@ -41,6 +46,13 @@ pub async fn probe(local: &Local, address: &Address) -> PeerState {
         Err(DialError::Standby(_)) => PeerState::Standby,
         Err(error) => PeerState::Unknown(error.to_string()),
     }
+}
+
+/// Returns whether any program accepts a connection at `address`. Blocks for some seconds if the host is silent.
+pub fn is_listening(address: &Address) -> bool {
+    let connect = |to| TcpStream::connect_timeout(&to, CONNECT_TIMEOUT).is_ok();
+    let resolved = (address.host.as_str(), address.port).to_socket_addrs();
+    resolved.is_ok_and(|mut all| all.any(connect))
 }
 
 /// Creates an identity that no port serves, so that no leader can admit it.

@@ -1,22 +1,19 @@
 //! Compares a recovery with what `etcd.service` is on this host, before anything is stopped.
 
-use std::net::{TcpStream, ToSocketAddrs};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::slice;
-use std::time::Duration;
 
 use oxetcd_base::cluster::Address;
 use oxetcd_base::util::user_file;
 use oxetcd_lifecycle::bootstrap::{StoredMember, find_stored_member, rearm_options};
+use oxetcd_lifecycle::membership::probe::is_listening;
 use oxetcd_lifecycle::membership::worker_trust::{WorkerTrust, parse_token};
 use oxetcd_system::config::{MemberConfig, UNIT_DATA_DIR};
 use oxetcd_system::host::systemd::read_service_config;
 
 use super::UNIT;
 use crate::Exit;
-
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The service before the recovery.
 pub(super) struct Service {
@@ -175,10 +172,4 @@ fn is_other_etcd(program: &str) -> bool {
         .stdin(Stdio::null())
         .output();
     output.is_ok_and(|output| output.stdout.starts_with(b"etcd Version: "))
-}
-
-fn is_listening(address: &Address) -> bool {
-    let connect = |to| TcpStream::connect_timeout(&to, CONNECT_TIMEOUT).is_ok();
-    let resolved = (address.host.as_str(), address.port).to_socket_addrs();
-    resolved.is_ok_and(|mut all| all.any(connect))
 }

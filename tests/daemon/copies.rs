@@ -286,7 +286,8 @@ fn protected_keys_are_not_imported_into_an_open_cluster() {
         let protected = Cluster::start(1);
         succeed(
             &protected,
-            "ctl set /secret 1; ctl user add root:pw; ctl auth enable; ctl -u root:pw snapshot save backup",
+            "ctl set /secret 1; ctl export earlier; ctl user add root:pw; ctl auth enable
+             ctl -u root:pw snapshot save backup; ctl -u root:pw export tree",
         );
         let mut open = Cluster::prepare(1, &[]);
         let member = &mut open.members[0];
@@ -294,13 +295,19 @@ fn protected_keys_are_not_imported_into_an_open_cluster() {
         member.start();
         open.wait_for_size(0, 1);
 
-        let import = format!("ctl import {}/backup", protected.directory().display());
-        let output = succeed(&open, &format!("{import} || test $? = 4"));
-        assert!(
-            output.contains("nothing was imported") && !open.members[0].has("/secret"),
-            "{output}"
-        );
-        succeed(&open, &format!("{import} --allow-open; ctl get /secret"));
+        let import = format!("ctl import {}", protected.directory().display());
+        for file in ["backup", "tree"] {
+            let output = succeed(&open, &format!("{import}/{file} || test $? = 4"));
+            assert!(
+                output.contains("nothing was imported") && !open.members[0].has("/secret"),
+                "{output}"
+            );
+            succeed(
+                &open,
+                &format!("{import}/{file} --allow-open; ctl rm /secret"),
+            );
+        }
+        succeed(&open, &format!("{import}/earlier; ctl get /secret"));
     });
 }
 
@@ -319,8 +326,13 @@ fn a_copy_does_not_replace_the_only_one_with_the_keys() {
     let script = "ctl set /a 1; ctl snapshot save backup; ctl export tree; cat backup tree >before
         cp backup own.snap; cp tree own.json
         if ctl export backup; then exit 1; fi
+        if ctl snapshot save tree; then exit 1; fi
         ctl rm /a; ctl rm /formed; ctl snapshot save own.snap; ctl export own.json";
-    assert!(succeed(&old, script).contains("the file is a backup"));
+    let output = succeed(&old, script);
+    assert!(
+        output.contains("the file is a backup") && output.contains("the file is an export"),
+        "{output}"
+    );
 
     let script = format!(
         "cd '{}'; ctl rm /formed
@@ -338,7 +350,7 @@ fn a_copy_does_not_replace_the_only_one_with_the_keys() {
 }
 
 #[test]
-fn an_export_keeps_the_marks_of_secrets() {
+fn an_export_and_a_backup_keep_the_marks_of_secrets() {
     let source = Cluster::start(1);
     let script = r"echo hunter2 | ctl set --secret /app/password; ctl set /app/port 80; ctl set /open/a 1
         echo hunter3 | ctl v3 put --secret /three/password
@@ -346,12 +358,16 @@ fn an_export_keeps_the_marks_of_secrets() {
         for prefix in /app /three /vault; do ctl export --format keys $prefix | grep -x 'secret: true'; done
         ctl export --format keys /app >app.yaml; grep hunter2 app.yaml; ctl diff app.yaml
         ctl export --format keys /open >open.yaml; if grep secret open.yaml; then exit 1; fi
-        ctl export tree; grep hunter2 tree";
+        ctl export tree; grep hunter2 tree; ctl snapshot save backup";
     succeed(&source, script);
 
-    for setup in ["true", "ctl set /vault/other 1"] {
+    for (setup, file) in [
+        ("true", "tree"),
+        ("ctl set /vault/other 1", "tree"),
+        ("true", "backup"),
+    ] {
         let script = format!(
-            "{setup}; ctl import '{0}/tree'; ctl import '{0}/tree'; ctl ls --recursive --values /
+            "{setup}; ctl import '{0}/{file}'; ctl import '{0}/{file}'; ctl ls --recursive --values /
              ctl export --format keys /three | grep -x 'secret: true'
              ctl get /app/password | grep -q hunter2; ctl ls --values /app | grep 'port.*80'",
             source.directory().display()

@@ -5,7 +5,7 @@
 //! [`FORMAT_WITH_V3`], which earlier releases refuse instead of importing a part. The order of
 //! leased keys is a field beside `v3` with a format of its own, because releases that do not know it skip a field only there.
 //! A v2 value that is not UTF-8 is written like such a v3 value, and makes the format [`FORMAT_WITH_BYTES`].
-//! The marks of secret keys are another field beside `v3`, and change no format.
+//! The marks of secret keys and the state of access control are further fields beside `v3`, and change no format.
 
 use std::time::Duration;
 
@@ -53,6 +53,9 @@ pub(crate) struct Dump {
     pub(crate) etcd_index: u64,
     /// The key of the directory that was read.
     pub(crate) prefix: String,
+    /// Whether the source is known to have had access control on.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) access_control: bool,
     /// The marks that cover any of its keys.
     #[serde(default, skip_serializing_if = "Marks::is_empty")]
     pub(crate) secrets: Marks,
@@ -128,7 +131,11 @@ impl Dump {
             exported,
             etcd_index: backup.summary().index,
             prefix: String::from("/"),
-            secrets: Marks::default(),
+            access_control: backup.is_protected(),
+            secrets: Marks {
+                v2: backup.list_secret_marks(Api::V2),
+                v3: backup.list_secret_marks(Api::V3),
+            },
             nodes,
             v3,
             order: order.flatten(),
@@ -229,6 +236,7 @@ mod tests {
             exported: "2014-10-01T12:00:00Z".parse().expect("a time"),
             etcd_index: 7,
             prefix: String::from("/"),
+            access_control: false,
             secrets: Marks::default(),
             nodes: Vec::new(),
             v3: None,

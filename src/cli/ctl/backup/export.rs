@@ -25,7 +25,7 @@ use super::dump::{self, Dump, Saved};
 use super::keys_format::to_keys_file;
 use super::v3::order::Order;
 use super::v3::{self, Apis, Data, Keyspace};
-use super::{data_dir, marks, overwrite};
+use super::{data_dir, exposure, marks, overwrite};
 use crate::health::metrics::Metrics;
 use crate::output_file::refuse_credential;
 use crate::session::{self, Session};
@@ -373,6 +373,10 @@ async fn read(
     {
         gaps.marks_error = Some(exit);
     }
+    // The v3 API needs a quorum for this, which `local` must not wait for.
+    dump.access_control = exposure::has_v2_access_control(session).await
+        || is_etcd_3 && apis.v3 && !local && exposure::has_v3_access_control(session).await;
+
     // In etcd 3, each API has its own users. Listing those of v3 needs a quorum, which `local` must not wait for.
     let needs_v3_users = apis.v3 && (is_etcd_3 || !has_tree);
     if dump.prefix == "/"

@@ -131,7 +131,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
 
     let has_nodes = !source.dump.nodes.is_empty();
     let work = async |session: &Session| {
-        if source.backup.as_ref().is_some_and(Backup::is_protected) {
+        if source.dump.access_control {
             exposure::check_target(session, matches).await?;
         }
         let skipped = skip_sites(session, &mut source.dump, prefix).await?;

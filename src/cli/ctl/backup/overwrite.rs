@@ -29,19 +29,24 @@ pub(super) fn check_export(path: &Path, dump: &Dump) -> io::Result<()> {
         return Ok(());
     }
 
-    match serde_json::from_reader::<_, Dump>(BufReader::new(old)) {
-        Ok(old) if old.has_keys() && old.cluster_id != dump.cluster_id => {
+    match read_export(path) {
+        Some(old) if old.has_keys() && old.cluster_id != dump.cluster_id => {
             Err(io::Error::other(LOST_KEYS))
         }
         _ => Ok(()),
     }
 }
 
-/// Fails if the backup `next` has no keys, and would replace a backup with the keys of another cluster.
+/// Fails if the backup `next` would replace an export, or if it has no keys and would replace those of another cluster.
 pub(super) fn check_backup(path: &Path, next: &File) -> io::Result<()> {
     let Some(old) = open_regular(path) else {
         return Ok(());
     };
+    if read_export(path).is_some() {
+        return Err(io::Error::other(
+            "the file is an export, which a backup would destroy; name another file, or remove this one first",
+        ));
+    }
     let next = PathBuf::from(format!("/proc/self/fd/{}", next.as_raw_fd()));
 
     // Backups of one cluster share a member. Compare these first, because counting the keys reads a whole file.
@@ -58,6 +63,10 @@ pub(super) fn check_backup(path: &Path, next: &File) -> io::Result<()> {
         return Err(io::Error::other(LOST_KEYS));
     }
     Ok(())
+}
+
+fn read_export(path: &Path) -> Option<Dump> {
+    serde_json::from_reader(BufReader::new(File::open(path).ok()?)).ok()
 }
 
 fn count_keys(path: &Path) -> Option<usize> {

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 
 use oxetcd_base::access::hosts::Hosts;
+use oxetcd_base::api::Api;
 use oxetcd_base::cluster::{ClusterId, MemberSpec};
 use oxetcd_base::util::lossy::lossy;
 use oxetcd_client::Node;
@@ -177,6 +178,11 @@ impl Backup {
                 .roles
                 .keys()
                 .any(|role| !matches!(role.as_str(), "guest" | "root"))
+    }
+
+    /// Lists the keys and prefixes that are marked as secret, each without a trailing slash.
+    pub fn list_secret_marks(&self, api: Api) -> Vec<String> {
+        self.store.list_secret_marks(api)
     }
 
     /// Returns whether its cluster had access control on.

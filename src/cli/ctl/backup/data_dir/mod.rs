@@ -27,6 +27,12 @@ pub(crate) fn read(directory: &Path, now: Timestamp) -> Result<(Dump, Vec<String
     if !found.prefix.is_empty() && found.tree.nodes.keys().any(is_access_rule) {
         notes.push(super::dump::NO_USERS.to_owned());
     }
+    let switch = found
+        .tree
+        .nodes
+        .get("/2/enabled")
+        .and_then(|node| node.value.as_deref());
+    let access_control = !found.prefix.is_empty() && switch == Some("true");
     let index = found.tree.index;
     let (nodes, expired) = list(found.tree, found.prefix, now);
     if expired > 0 {
@@ -42,6 +48,7 @@ pub(crate) fn read(directory: &Path, now: Timestamp) -> Result<(Dump, Vec<String
         exported: now,
         etcd_index: index,
         prefix: String::from("/"),
+        access_control,
         secrets: Marks::default(),
         nodes,
         v3: None,

@@ -379,6 +379,8 @@ fn an_empty_prefix_neither_deletes_nor_grants_all_keys() {
         if printf '\ndel "" --prefix\n\n\n' | ctl v3 txn; then exit 1; fi
         if ctl role grant web --key '' --prefix --readwrite; then exit 1; fi
         if ctl v3 role grant-permission web readwrite '' --prefix; then exit 1; fi
+        if ctl role grant web --key '' --range-end x --readwrite; then exit 1; fi
+        if ctl v3 role grant-permission web readwrite '' x; then exit 1; fi
         if ctl role get web | grep V3; then exit 1; fi
         ctl role grant web --key '' --from-key --readwrite; ctl role get web | grep 'all keys'
         ctl v3 role grant-permission web read --from-key ''
@@ -386,7 +388,7 @@ fn an_empty_prefix_neither_deletes_nor_grants_all_keys() {
         ctl v3 put a 1"#;
     let cluster = Cluster::start(1);
     let output = succeed(&cluster, script);
-    assert_eq!(output.matches("prefix is empty").count(), 4, "{output}");
+    assert_eq!(output.matches("key is empty").count(), 6, "{output}");
 
     let (etcdctl, member) = (env!("CARGO_BIN_EXE_etcdctl"), cluster.members[0].client);
     let script = format!("ETCDCTL_DEFAULT_API=3 '{etcdctl}' --endpoints {member} del --prefix ''");

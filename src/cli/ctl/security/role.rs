@@ -198,9 +198,12 @@ async fn change(
     matches: &ArgMatches,
 ) -> Result<(), Exit> {
     if let Some(range) = role_ranges::read_range(matches) {
-        if verb == "grant" && matches.get_flag("prefix") && args::text(matches, "key") == Some("") {
+        if verb == "grant"
+            && args::text(matches, "key") == Some("")
+            && !matches.get_flag("from-key")
+        {
             return Err(Exit::usage(
-                "the prefix is empty, so nothing was granted; for all v3 keys, write --key '' --from-key",
+                "the key is empty, so nothing was granted; name the first key, or for all v3 keys, write --key '' --from-key",
             ));
         }
         if verb == "grant" && range.0.ends_with(b"*") {

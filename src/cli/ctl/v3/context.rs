@@ -85,12 +85,13 @@ impl Context {
         command
     }
 
-    /// Refuses `--prefix` with an empty key, as an unset variable gives it. In etcd's program, that names all keys.
-    pub(super) fn refuse_empty_prefix(&self, matches: &ArgMatches) -> Outcome {
+    /// Refuses an empty key without `--from-key`, as an unset variable gives it. In etcd's program, such a range begins at
+    /// the lowest key.
+    pub(super) fn refuse_empty_key(&self, matches: &ArgMatches) -> Outcome {
         let is_empty = read_bytes(matches, "key").is_some_and(|key| key.is_empty());
-        if is_empty && matches.get_flag("prefix") && !self.global.is_etcd_command {
+        if is_empty && !matches.get_flag("from-key") && !self.global.is_etcd_command {
             return Err(Status::BadArguments.usage(
-                "the prefix is empty, so nothing was changed; for all keys, write --from-key '' instead of --prefix ''",
+                "the key is empty, so nothing was changed; name the first key, or for all keys, write --from-key ''",
             ));
         }
         Ok(())

@@ -279,7 +279,7 @@ pub(super) fn to_delete(matches: &ArgMatches) -> DeleteRangeRequest {
 }
 
 pub(super) fn del(context: &Context, matches: &ArgMatches) -> Outcome {
-    context.refuse_empty_prefix(matches)?;
+    context.refuse_empty_key(matches)?;
     let request = to_delete(matches);
     context.run(async |session| context.printer.print(&session.client.call(&request).await?))
 }

@@ -55,7 +55,7 @@ pub(super) fn command() -> Command {
 pub(super) fn run(context: &Context, matches: &ArgMatches) -> Outcome {
     let (verb, matches) = subcommand(matches)?;
     if verb == "grant-permission" {
-        context.refuse_empty_prefix(matches)?;
+        context.refuse_empty_key(matches)?;
     }
 
     let role = matches.try_get_one::<String>("role").ok().flatten();

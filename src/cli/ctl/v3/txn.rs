@@ -181,7 +181,7 @@ fn parse_request(context: &Context, mut line: &[u8]) -> Option<Outcome<RequestOp
         ("put", matches) => OpRequest::RequestPut(kv::to_put(matches)?),
         ("get", matches) => OpRequest::RequestRange(kv::to_range(matches)),
         (_, matches) => {
-            if let Err(failure) = context.refuse_empty_prefix(matches) {
+            if let Err(failure) = context.refuse_empty_key(matches) {
                 return Some(Err(failure));
             }
             OpRequest::RequestDeleteRange(kv::to_delete(matches))

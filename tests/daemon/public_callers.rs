@@ -106,6 +106,22 @@ fn access_control_admits_public_callers_until_it_is_disabled() {
 
 #[test]
 #[ignore = "needs root, iproute2 and curl"]
+fn a_host_without_a_cluster_asks_public_callers_to_retry() {
+    run(r#"
+        $daemon -name b -addr 10.0.0.5:4003 -peer-addr 10.0.0.5:7003 -peers 10.0.0.5:7009 -max-retry-attempts 999 &
+        $worker -addr 10.0.0.5:4002 &
+        for page in 7003/v2/admin/machines 4002/v2/keys/a; do
+            await 503 10.0.0.9 10.0.0.5:$page
+            expect 503 203.0.113.9 10.0.0.5:$page
+        done
+
+        $member & reach 127.0.0.1
+        await 403 203.0.113.9 10.0.0.5:4002/v2/keys/a
+    "#);
+}
+
+#[test]
+#[ignore = "needs root, iproute2 and curl"]
 fn a_client_certificate_admits_a_public_caller() {
     run(r#"
         $ctl tls init . --hosts a=10.0.0.5

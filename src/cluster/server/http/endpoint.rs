@@ -29,17 +29,16 @@ pub enum Endpoint {
     Member(Port, Arc<ApiState>),
     /// A standby's endpoints.
     Standby(Port, Arc<StandbyPages>),
+    /// No endpoints yet, because the host has no cluster. Each request gets an error that clients retry.
+    Joining(Arc<ConnectionPolicy>),
     /// The endpoints of another service.
     Service(Arc<ConnectionPolicy>, ServicePages),
 }
 
 impl Endpoint {
-    /// Returns the handler of a peer port while its host asks to join a cluster: no endpoints yet.
+    /// Returns the handler of a port while its host asks to join a cluster.
     pub fn joining(policy: ConnectionPolicy) -> Self {
-        Self::Service(
-            Arc::new(policy),
-            Arc::new(|_, _| Box::pin(async { reply::leaderless(0) })),
-        )
+        Self::Joining(Arc::new(policy))
     }
 
     /// Returns the handler of a proxy's client port or monitoring port.
@@ -59,7 +58,7 @@ impl Endpoint {
         match self {
             Self::Member(_, api) => &api.policy,
             Self::Standby(_, api) => api.policy(),
-            Self::Service(policy, _) => policy,
+            Self::Joining(policy) | Self::Service(policy, _) => policy,
         }
     }
 
@@ -67,7 +66,7 @@ impl Endpoint {
     pub(super) fn is_client_port(&self) -> bool {
         match self {
             Self::Member(port, _) | Self::Standby(port, _) => matches!(port, Port::Client),
-            Self::Service(..) => false,
+            Self::Joining(_) | Self::Service(..) => false,
         }
     }
 
@@ -81,7 +80,7 @@ impl Endpoint {
     pub(super) fn has_users(&self) -> bool {
         match self {
             Self::Member(_, api) => api.service.has_access_control(),
-            Self::Standby(..) | Self::Service(..) => false,
+            Self::Standby(..) | Self::Joining(_) | Self::Service(..) => false,
         }
     }
 
@@ -89,7 +88,7 @@ impl Endpoint {
     pub(super) fn index(&self) -> u64 {
         match self {
             Self::Member(_, api) => api.index(),
-            Self::Standby(..) | Self::Service(..) => 0,
+            Self::Standby(..) | Self::Joining(_) | Self::Service(..) => 0,
         }
     }
 
@@ -98,7 +97,7 @@ impl Endpoint {
         match self {
             Self::Member(_, api) => Some(api.member.cluster),
             Self::Standby(_, api) => Some(api.cluster()),
-            Self::Service(..) => None,
+            Self::Joining(_) | Self::Service(..) => None,
         }
     }
 
@@ -107,6 +106,7 @@ impl Endpoint {
         match self {
             Self::Member(port, api) => api.handle(port, source, request).await,
             Self::Standby(port, api) => Box::pin(api.handle(port, source, request)).await,
+            Self::Joining(_) => reply::leaderless(0),
             Self::Service(_, handler) => handler(source, request).await,
         }
     }

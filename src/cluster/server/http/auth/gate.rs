@@ -89,7 +89,10 @@ pub(in crate::http) async fn admit(
     let refusal = match &*endpoint {
         Endpoint::Member(Port::Client, api) => Some(Arc::new(explain(api, key))),
         // HTTP/2 is closed, and a client of gRPC uses another endpoint.
-        Endpoint::Member(..) | Endpoint::Standby(..) | Endpoint::Service(..) => None,
+        Endpoint::Member(..)
+        | Endpoint::Standby(..)
+        | Endpoint::Joining(_)
+        | Endpoint::Service(..) => None,
     };
     *options = ListenerOptions {
         ignores_common_names: true,
@@ -178,7 +181,9 @@ async fn respond(
         Endpoint::Member(_, api) => api,
         // It has no list of hosts.
         Endpoint::Standby(Port::Client, standby) => return standby.redirect(request),
-        Endpoint::Standby(..) | Endpoint::Service(..) => return reply::leaderless(0),
+        Endpoint::Standby(..) | Endpoint::Joining(_) | Endpoint::Service(..) => {
+            return reply::leaderless(0);
+        }
     };
     if let Some(key) = key
         && request.method() == Method::POST

@@ -33,19 +33,38 @@ pub(in crate::http) async fn admit(
         return None;
     }
 
-    if has_access_control(endpoint, options).await {
-        let (endpoint, options) = (endpoint.clone(), options.clone());
-        return Some(Box::pin(async move {
-            while has_access_control(&endpoint, &options).await {
-                wait_for_tick(CLOSE_DELAY).await;
-            }
-        }));
+    match find_access_control(endpoint, options).await {
+        Some(true) => {
+            let (endpoint, options) = (endpoint.clone(), options.clone());
+            return Some(Box::pin(async move {
+                while find_access_control(&endpoint, &options).await == Some(true) {
+                    wait_for_tick(CLOSE_DELAY).await;
+                }
+            }));
+        }
+        Some(false) => refuse(caller, audience.option, endpoint, options),
+        None => postpone(endpoint, options),
     }
+    None
+}
 
-    let denied = Arc::new(Denied::Public {
-        caller,
-        option: audience.option,
-    });
+/// Makes the connection fail in a way that clients retry, because the caller may be admitted in a moment.
+fn postpone(endpoint: &mut Endpoint, options: &mut ListenerOptions) {
+    *options = ListenerOptions::default();
+    *endpoint = gate::for_strangers(
+        endpoint,
+        Arc::new(|_, _| Box::pin(async { reply::leaderless(0) })),
+    );
+}
+
+/// Makes the connection explain its refusal. `option` is the one that would open the port.
+fn refuse(
+    caller: IpAddr,
+    option: &'static str,
+    endpoint: &mut Endpoint,
+    options: &mut ListenerOptions,
+) {
+    let denied = Arc::new(Denied::Public { caller, option });
     *options = ListenerOptions {
         refusal: Some(denied.clone()),
         ..ListenerOptions::default()
@@ -63,7 +82,6 @@ pub(in crate::http) async fn admit(
             Box::pin(async { reply })
         }),
     );
-    None
 }
 
 /// Returns whether the caller has the address of a member, or of a host in `-peers`.
@@ -82,16 +100,18 @@ fn is_peer(caller: IpAddr, audience: &Audience, endpoint: &Endpoint) -> bool {
     api.service.list_member_addresses().iter().any(is_caller)
 }
 
-/// Returns whether access control protects this port. It does not apply to the port for metrics.
-async fn has_access_control(endpoint: &Endpoint, options: &ListenerOptions) -> bool {
+/// Returns whether access control protects this port, or `None` if the host does not know that yet. Access control does not
+/// apply to the port for metrics.
+async fn find_access_control(endpoint: &Endpoint, options: &ListenerOptions) -> Option<bool> {
     let proxy = match endpoint {
         Endpoint::Member(Port::Monitoring, _) | Endpoint::Standby(Port::Monitoring, _) => None,
-        Endpoint::Member(_, api) => return api.service.has_access_control(),
+        Endpoint::Member(_, api) => return Some(api.service.has_access_control()),
+        Endpoint::Joining(_) => return None,
         Endpoint::Standby(_, standby) => standby.proxy.get(),
         Endpoint::Service(..) => options.proxy.as_ref(),
     };
     match proxy {
-        Some(proxy) => proxy.upstream.has_access_control().await,
-        None => false,
+        Some(proxy) => proxy.upstream.find_access_control().await,
+        None => Some(false),
     }
 }

@@ -19,7 +19,7 @@ pub(in crate::http) async fn respond(endpoint: &Endpoint, worker: Option<&ProxyA
     let proxy = match endpoint {
         Endpoint::Member(_, api) => return reply::json(to_json(&survey_member(api).await)),
         Endpoint::Standby(_, standby) => standby.proxy.get().map(AsRef::as_ref),
-        Endpoint::Service(..) => worker,
+        Endpoint::Joining(_) | Endpoint::Service(..) => worker,
     };
     match proxy {
         Some(proxy) => reply::json(to_json(&survey_proxy(proxy).await)),

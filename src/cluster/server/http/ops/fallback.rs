@@ -12,7 +12,7 @@ pub(in crate::http) fn respond(endpoint: &Endpoint, worker: Option<&ProxyApi>) -
     let fallback = match endpoint {
         Endpoint::Member(_, api) => Some(describe_member(api)),
         Endpoint::Standby(_, standby) => standby.proxy.get().map(|proxy| describe_proxy(proxy)),
-        Endpoint::Service(..) => worker.map(describe_proxy),
+        Endpoint::Joining(_) | Endpoint::Service(..) => worker.map(describe_proxy),
     };
 
     match fallback {

@@ -78,7 +78,7 @@ fn log_slow<B>(endpoint: &Endpoint, request: &Request<B>, reply: &Reply, took: D
     let cluster_ms = waited.map_or(0, |ClusterWait(waited)| waited.as_millis());
     let disk_ms = match endpoint {
         Endpoint::Member(_, api) => longest_log_write(api).as_millis(),
-        Endpoint::Standby(..) | Endpoint::Service(..) => 0,
+        Endpoint::Standby(..) | Endpoint::Joining(_) | Endpoint::Service(..) => 0,
     };
     let (method, path) = (request.method(), request.uri().path());
     let (status, took_ms) = (reply.status().as_u16(), took.as_millis());

@@ -86,7 +86,8 @@ pub(crate) struct Upstream {
 /// The last known state of the cluster's access control.
 #[derive(Default)]
 struct AccessControl {
-    is_on: bool,
+    /// `None` until a member has responded.
+    is_on: Option<bool>,
     asked: Option<Instant>,
 }
 
@@ -119,9 +120,10 @@ impl Upstream {
     }
 
     /// Returns whether the cluster has access control. While no member can tell, the last answer stays in force.
-    pub(crate) async fn has_access_control(&self) -> bool {
+    /// Returns `None` if there has been no answer yet.
+    pub(crate) async fn find_access_control(&self) -> Option<bool> {
         if self.is_managed() {
-            return true;
+            return Some(true);
         }
 
         let mut known = self.access_control.lock().await;
@@ -130,7 +132,7 @@ impl Upstream {
             .is_none_or(|asked| asked.elapsed() >= ACCESS_CONTROL_TTL)
         {
             if let Ok(Some(is_on)) = timeout(self.time_limit, self.ask_for_access_control()).await {
-                known.is_on = is_on;
+                known.is_on = Some(is_on);
             }
             known.asked = Some(Instant::now());
         }
@@ -148,6 +150,10 @@ impl Upstream {
         let response = connection.fetch(request).await.ok()?;
         self.dialer.release(connection);
 
+        // A server without access control lacks the endpoint.
+        if response.status() == 404 {
+            return Some(false);
+        }
         let state: serde_json::Value = serde_json::from_slice(response.body()).ok()?;
         state["enabled"].as_bool()
     }

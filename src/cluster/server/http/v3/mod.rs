@@ -124,7 +124,7 @@ impl Session {
                 Some(proxy) => Backend::Proxy(proxy.clone()),
                 None => Backend::Standby(standby.clone()),
             },
-            Endpoint::Service(..) => Backend::Proxy(proxy?.clone()),
+            Endpoint::Joining(_) | Endpoint::Service(..) => Backend::Proxy(proxy?.clone()),
             Endpoint::Member(..) | Endpoint::Standby(..) => return None,
         };
         Some(Self {

@@ -26,8 +26,8 @@ impl Service {
             )));
         }
 
-        if guests::is_needless_lockout(&self.rules(), &change) {
-            return Ok(false);
+        if guests::is_lockout(&change) {
+            return self.lock_guests_out(change).await;
         }
         if let Change::RemoveRole(role) = &change {
             self.check_role_is_unused(role)
@@ -67,6 +67,17 @@ impl Service {
             role: role.to_owned(),
             hosts: names.join(", "),
         })
+    }
+
+    /// Commits a change that revokes `/*` from guests. That succeeds even if they lack the path, because etcd 2 gives it
+    /// to them, and so the scripts for etcd 2 revoke it after they enable access control.
+    async fn lock_guests_out(&self, change: Change) -> Result<bool, ServiceError> {
+        // A member that lags must not take a recent grant for a missing one.
+        self.barrier().await?;
+        match self.commit_access(change).await {
+            Err(ServiceError::Access(Refusal::Unchanged(_))) => Ok(false),
+            result => result,
+        }
     }
 
     async fn commit_access(&self, change: Change) -> Result<bool, ServiceError> {

@@ -1,6 +1,6 @@
 //! Keeps the role `guest` to the rights that an administrator has granted.
 
-use oxetcd_base::access::{Change, GUEST, Permissions, ROOT, Rules};
+use oxetcd_base::access::{Change, GUEST, Permissions, ROOT};
 use oxetcd_store::Store;
 
 /// Returns the change that must precede [`Change::Enable`], so that guests get no right that nobody has granted.
@@ -35,9 +35,8 @@ pub(super) fn prepare_for_access_control(store: &Store) -> Option<Change> {
     })
 }
 
-/// Returns whether a change only revokes `/*` from guests who lack it. That must succeed, because etcd 2 gives them that
-/// path, and so the scripts for it revoke the path after they enable access control.
-pub(super) fn is_needless_lockout(rules: &Rules, change: &Change) -> bool {
+/// Returns whether a change only revokes `/*` from guests.
+pub(super) fn is_lockout(change: &Change) -> bool {
     let Change::UpdateRole {
         name,
         grant,
@@ -49,6 +48,5 @@ pub(super) fn is_needless_lockout(rules: &Rules, change: &Change) -> bool {
 
     let all = Permissions::all();
     let revokes_only_all = revoke.read.is_subset(&all.read) && revoke.write.is_subset(&all.write);
-    let is_lockout = name == GUEST && grant.is_empty() && !revoke.is_empty() && revokes_only_all;
-    is_lockout && rules.has_paths_of(change)
+    name == GUEST && grant.is_empty() && !revoke.is_empty() && revokes_only_all
 }

@@ -114,6 +114,22 @@ fn options_that_no_boot_would_bring_back_are_refused() {
 }
 
 #[test]
+fn options_with_which_etcd_would_not_start_are_refused_by_hand() {
+    let host = new_packaged_host();
+    let section = "etcd: {name: a, cors: nonsense}";
+    let output = run(&host, &format!("#cloud-config\ncoreos: {{{section}}}"), &[]);
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    assert!(
+        stderr_of(&output).contains("nothing was changed"),
+        "{output:?}"
+    );
+    assert!(!host.path(KEPT_OPTIONS).exists());
+
+    // Nobody can answer at boot, so the rest of the document must still be applied.
+    boot(&host, section);
+}
+
+#[test]
 fn the_copy_of_a_public_drop_in_has_no_password() {
     let host = new_packaged_host();
     let public = "[Service]\nEnvironment=\"ETCD_ANNOUNCE_CHECK=psql postgres://u:hunter2@db/x\"\n\

@@ -27,7 +27,7 @@ use super::lost_settings::LostSettings;
 use super::merge::HostState;
 use super::origins::{Origin, Origins, report_removal};
 use super::paths::{self, ENVIRONMENT, ORIGIN_RECORD, USER_DATA_COPY};
-use super::plan::{Plan, Step};
+use super::plan::{Plan, Step, has_package};
 use super::prepare::{Context, EtcdOptions, Outcome, Prepared, prepare_with};
 use super::sources::{Loaded, Source};
 use super::specifiers::EXAMPLE;
@@ -239,6 +239,13 @@ impl Options {
             let losses = self.list_losses(host, loaded, &context.host, &prepared, plan);
             if !losses.is_empty() {
                 return Ok(self.refuse(&losses));
+            }
+
+            // Without the package, the options may be meant for another etcd, as they were for CoreOS's program.
+            if has_package(&read_file)
+                && let Err(refusal) = join::check_options(&report)
+            {
+                return Ok(self.refuse(&[refusal]));
             }
         }
 

@@ -51,15 +51,9 @@ pub(super) fn add_steps(
     keep_document(plan, user_data)
 }
 
-/// Checks that the host can run etcd with `wanted`, the options from the cloud-config. `root` is
-/// the root of the host's file system.
-fn check(root: &Path, wanted: &EtcdOptions, report: &Report) -> Result<(), Refusal> {
-    if wanted.is_empty() {
-        return Err(Refusal::NoOptions);
-    }
-
-    // Refuse invalid etcd options now, because the operator who runs `--join` is there to see the
-    // error. At boot, rejecting them is left to the daemon.
+/// Refuses options with which etcd would not start. Call this only if an operator is there to see the error. At boot,
+/// rejecting them is left to the daemon.
+pub(super) fn check_options(report: &Report) -> Result<(), Refusal> {
     let findings = report.findings();
     if findings
         .iter()
@@ -67,6 +61,17 @@ fn check(root: &Path, wanted: &EtcdOptions, report: &Report) -> Result<(), Refus
     {
         return Err(Refusal::InvalidOptions);
     }
+    Ok(())
+}
+
+/// Checks that the host can run etcd with `wanted`, the options from the cloud-config. `root` is
+/// the root of the host's file system.
+fn check(root: &Path, wanted: &EtcdOptions, report: &Report) -> Result<(), Refusal> {
+    if wanted.is_empty() {
+        return Err(Refusal::NoOptions);
+    }
+
+    check_options(report)?;
 
     if let Some(unit) = BOOT_UNITS.into_iter().find(|unit| is_masked(root, unit)) {
         return Err(Refusal::Masked(unit));

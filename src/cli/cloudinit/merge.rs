@@ -25,6 +25,8 @@ pub struct HostState {
     pub hooks: HostHooks,
     /// The path and the text of each file that configures `etcd.service`, with later ones taking precedence.
     pub etcd_files: Vec<(String, String)>,
+    /// The paths of the drop-ins that the host's services have.
+    pub drop_ins: Vec<String>,
 }
 
 impl HostState {

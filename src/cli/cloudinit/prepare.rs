@@ -242,6 +242,7 @@ pub(super) fn prepare_with(
             announced,
             read_file,
         );
+        plan.skip_oneshot_autostarts(&host.drop_ins, read_file);
         footprint.add_autostarts(&plan);
     }
 

@@ -140,7 +140,26 @@ impl<'o> Host<'o> {
             accounts: self.accounts(),
             hooks: self.hooks(),
             etcd_files: self.read_etcd_files(),
+            drop_ins: self.list_drop_ins(),
         }
+    }
+
+    fn list_drop_ins(&self) -> Vec<String> {
+        let directories = paths::UNIT_DIRECTORIES.into_iter();
+        directories
+            .flat_map(|directory| self.list_entries(directory, ".service.d"))
+            .flat_map(|directory| self.list_entries(&directory, ".conf"))
+            .collect()
+    }
+
+    /// Lists the paths in `directory` that end with `suffix`. A directory that cannot be read counts as empty.
+    fn list_entries(&self, directory: &str, suffix: &str) -> Vec<String> {
+        let entries = fs::read_dir(paths::below(&self.root, directory));
+        let entries = entries.into_iter().flatten().flatten();
+        entries
+            .map(|entry| format!("{directory}/{}", entry.file_name().to_string_lossy()))
+            .filter(|path| path.ends_with(suffix))
+            .collect()
     }
 
     /// Reads the unit files, the drop-ins and the configuration files of `etcd.service`.
@@ -334,5 +353,26 @@ impl<'o> Host<'o> {
             }
             Mode::Root => Ok(()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_state_lists_the_drop_ins_of_services() {
+        let root = tempfile::tempdir().expect("a directory");
+        let directory = root.path().join("etc/systemd/system/job.service.d");
+        fs::create_dir_all(&directory).expect("a directory");
+        for name in ["type.conf", "type.conf.bak"] {
+            fs::write(directory.join(name), "").expect("a file");
+        }
+
+        let state = Host::new(root.path(), true, &mut io::sink()).state();
+        assert_eq!(
+            state.drop_ins,
+            ["/etc/systemd/system/job.service.d/type.conf"]
+        );
     }
 }

@@ -3,7 +3,7 @@
 //! A boot applies only its own document again. So the drop-ins that another document writes below `/run` get a copy
 //! below `/etc`, and the units that it starts are enabled.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use oxetcd_base::util::unit_file::list_directives;
 use oxetcd_system::host::systemd::PACKAGED_UNIT;
@@ -56,7 +56,7 @@ impl Plan {
         }
         for unit in &checked.units {
             if self.starts(&unit.name) && !is_temporary(&unit.name) {
-                self.add_autostart(&unit.name, is_restarted(unit), read_file);
+                self.add_autostart(&unit.name, is_restarted(unit));
             }
         }
     }
@@ -108,7 +108,7 @@ impl Plan {
         self.enable(&unit);
         // The announcer starts its service now, and follows it after a boot.
         if self.starts(&unit) && !is_temporary(&service) {
-            self.add_autostart(&service, true, read_file);
+            self.add_autostart(&service, true);
         }
     }
 
@@ -168,47 +168,57 @@ impl Plan {
         last.is_some_and(Verb::is_start)
     }
 
-    fn add_autostart(&mut self, unit: &str, is_daemon: bool, read_file: ReadFile<'_>) {
+    fn add_autostart(&mut self, unit: &str, is_daemon: bool) {
         let is_enabled = self.enables.iter().any(|enable| enable.unit == unit);
         let is_listed = self.autostarts.iter().any(|other| other.unit == unit);
-        if !is_enabled && !is_listed && !self.is_oneshot(unit, read_file) {
+        if !is_enabled && !is_listed {
             let unit = unit.to_owned();
             self.autostarts.push(Autostart { unit, is_daemon });
         }
     }
 
-    /// Returns whether `unit` has `Type=oneshot` after this plan. Such a job may do harm if a boot repeats it.
-    fn is_oneshot(&self, unit: &str, read_file: ReadFile<'_>) -> bool {
+    /// Leaves the services with `Type=oneshot` out of the autostarts, because such a job may do harm if a boot repeats it.
+    /// `drop_ins` are the paths of those that the host already has.
+    pub(crate) fn skip_oneshot_autostarts(&mut self, drop_ins: &[String], read_file: ReadFile<'_>) {
+        let mut autostarts = std::mem::take(&mut self.autostarts);
+        autostarts.retain(|autostart| !self.is_oneshot(&autostart.unit, drop_ins, read_file));
+        self.autostarts = autostarts;
+    }
+
+    /// Returns whether `unit` has `Type=oneshot` after this plan.
+    fn is_oneshot(&self, unit: &str, drop_ins: &[String], read_file: ReadFile<'_>) -> bool {
         let template = unit
             .split_once('@')
             .map(|(name, _)| format!("{name}@.service"));
         let names = Vec::from_iter([unit].into_iter().chain(template.as_deref()));
-        let to_text = |file: &File| String::from_utf8_lossy(&file.content).into_owned();
 
-        let mut places = names.iter().flat_map(|name| {
-            ["/etc", "/run", "/usr/local/lib", "/usr/lib", "/lib"]
-                .map(|top| format!("{top}/systemd/system/{name}"))
-        });
-        let content = places.find_map(|path| {
-            self.find_write(&path)
-                .map(to_text)
-                .or_else(|| read_file(&path))
-        });
+        // Reads the unit file if `suffix` is empty, and otherwise a drop-in, from the place that takes precedence.
+        let read = |suffix: &str| {
+            let mut places = names.iter().flat_map(|name| {
+                paths::UNIT_DIRECTORIES.map(|directory| format!("{directory}/{name}{suffix}"))
+            });
+            places.find_map(|path| match self.find_write(&path) {
+                Some(file) => Some(String::from_utf8_lossy(&file.content).into_owned()),
+                None => read_file(&path),
+            })
+        };
 
-        // systemd applies drop-ins in the order of their names.
-        let mut drop_ins = BTreeMap::new();
-        for step in &self.steps {
-            if let Step::Write(file) = step
-                && let Some((directory, drop_in)) = file.path.rsplit_once(".d/")
-                && let Some((_, name)) = directory.split_once("/systemd/system/")
-                && names.contains(&name)
-            {
-                drop_ins.insert(drop_in, to_text(file));
+        // systemd applies the unit file first, and then the drop-ins in the order of their names.
+        let mut suffixes = BTreeSet::from([""]);
+        let written = self.steps.iter().filter_map(|step| {
+            let Step::Write(file) = step else {
+                return None;
+            };
+            Some(&file.path)
+        });
+        for path in drop_ins.iter().chain(written) {
+            if let Some(start) = path.rfind(".d/") {
+                suffixes.insert(&path[start..]);
             }
         }
 
-        let texts = content.iter().chain(drop_ins.values());
-        let mut directives = texts.flat_map(|text| list_directives(text));
+        let texts = Vec::from_iter(suffixes.into_iter().filter_map(read));
+        let mut directives = texts.iter().flat_map(|text| list_directives(text));
         let last = directives.rfind(|directive| directive.name == "Type");
         last.is_some_and(|directive| directive.value == "oneshot")
     }
@@ -238,8 +248,10 @@ mod tests {
     fn a_oneshot_service_gets_no_autostart() {
         const ONESHOT: &str = "[Service]\nType=oneshot\n[Install]\nWantedBy=multi-user.target\n";
         const SIMPLE: &str = "[Service]\nType=simple\n";
+        const DROP_IN: &str = "/run/systemd/system/tuned.service.d/b.conf";
         let read_file = |path: &str| {
-            (path == "/usr/lib/systemd/system/packaged.service").then(|| ONESHOT.to_owned())
+            let is_present = ["/usr/lib/systemd/system/packaged.service", DROP_IN].contains(&path);
+            is_present.then(|| ONESHOT.to_owned())
         };
 
         for (unit, file, text, autostarts) in [
@@ -249,10 +261,15 @@ mod tests {
             ("job@a.service", "job@.service", ONESHOT, 0),
             ("packaged.service", "other.service", SIMPLE, 0),
             ("packaged.service", "packaged.service.d/a.conf", SIMPLE, 1),
+            ("tuned.service", "tuned.service", SIMPLE, 0),
+            ("tuned.service", "tuned.service.d/a.conf", SIMPLE, 0),
+            ("tuned.service", "tuned.service.d/b.conf", SIMPLE, 1),
+            ("tuned.service", "tuned.service.d/c.conf", SIMPLE, 1),
         ] {
             let mut plan = Plan::default();
             plan.write(format!("/etc/systemd/system/{file}"), text, Notify::Nothing);
-            plan.add_autostart(unit, false, &read_file);
+            plan.add_autostart(unit, false);
+            plan.skip_oneshot_autostarts(&[DROP_IN.to_owned()], &read_file);
             assert_eq!(plan.autostarts.len(), autostarts, "{unit}, {file}");
         }
     }

@@ -138,11 +138,6 @@ pub(crate) fn end() {
     TRACE.take();
 }
 
-/// Returns the number of distinct key values that the current template has read so far.
-pub(crate) fn count_reads() -> usize {
-    TRACE.with_borrow(|trace| trace.reads.len())
-}
-
 /// Returns the value of a node. Records the read, so that a later template error can name the key.
 pub(crate) fn read(node: &TreeNode) -> Option<Arc<str>> {
     note_binary(node);

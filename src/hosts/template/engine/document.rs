@@ -1,5 +1,5 @@
-//! Builds template values from parsed JSON or YAML, optionally with sorted mappings. For error
-//! messages, each string is tagged with the store key that held the document.
+//! Builds template values from parsed JSON or YAML. For error messages, each string is tagged with
+//! the store key that held the document.
 
 use std::fmt;
 
@@ -7,21 +7,23 @@ use minijinja::value::{Value, ValueKind};
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 
 use super::super::trace::{self, Origin};
-use super::findings::MappingSource;
-use super::order;
-use super::rules::list_items;
+use super::rules::{list_items, list_pairs};
 use crate::ansible::is_list;
 
 /// A converter from a parsed document to template values. It needs no recursion limit, because the
 /// parsers already limit the nesting depth.
 pub(super) struct DocumentBuilder {
-    pub(super) origin: Origin,
-    /// The template line on which the document is parsed, for use in warnings.
-    pub(super) line: usize,
-    pub(super) sorts_mappings: bool,
+    origin: Origin,
 }
 
 impl DocumentBuilder {
+    /// Returns a builder for the JSON or YAML in `text`, which keeps track of the key that `text` came from.
+    pub(super) fn new(text: &Value) -> Self {
+        Self {
+            origin: trace::find_origin(text),
+        }
+    }
+
     /// Parses JSON into template values. Returns `None` if the JSON is invalid.
     pub(super) fn parse_json(&self, text: &str) -> Option<Value> {
         // Deserialize directly into template values, without an intermediate JSON tree. Speed
@@ -32,8 +34,7 @@ impl DocumentBuilder {
         Some(document)
     }
 
-    /// Rebuilds a parsed document so that each string records which key it came from. Also sorts
-    /// the document's mappings if `sorts_mappings` is set.
+    /// Rebuilds a parsed document so that each string records which key it came from.
     pub(super) fn adopt(&self, document: Value) -> Value {
         if is_list(&document) {
             return list_items(&document).map(|item| self.adopt(item)).collect();
@@ -42,20 +43,8 @@ impl DocumentBuilder {
             return trace::with_origin(document, &self.origin);
         }
 
-        let pairs = order::list_pairs(&document).map(|(key, item)| (key, self.adopt(item)));
-        self.build_mapping(pairs.collect())
-    }
-
-    fn build_mapping(&self, pairs: Vec<(Value, Value)>) -> Value {
-        if !self.sorts_mappings {
-            return Value::from_pairs(pairs);
-        }
-
-        let source = MappingSource {
-            line: self.line,
-            key: self.origin.key.clone(),
-        };
-        order::from_pairs(pairs, &source)
+        let pairs = list_pairs(&document).map(|(key, item)| (key, self.adopt(item)));
+        Value::from_pairs(pairs)
     }
 }
 
@@ -107,10 +96,10 @@ impl<'de> Visitor<'de> for &DocumentBuilder {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut mapping: A) -> Result<Value, A::Error> {
-        let mut pairs = Vec::new();
+        let mut pairs: Vec<(Value, Value)> = Vec::new();
         while let Some(key) = mapping.next_key()? {
             pairs.push((key, mapping.next_value_seed(self)?));
         }
-        Ok(self.build_mapping(pairs))
+        Ok(Value::from_pairs(pairs))
     }
 }

@@ -6,7 +6,6 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use minijinja::value::Value;
 use minijinja::{Error, ErrorKind};
@@ -102,22 +101,12 @@ pub(super) fn explained(message: String) -> Error {
 #[derive(Default)]
 pub(super) struct Findings {
     pub(super) warnings: Vec<Warning>,
-    /// The location to report in a warning if sorting mappings by key has changed the template's
-    /// output. It points to the first reordered mapping that the template iterated over.
-    pub(super) reordered: Option<MappingSource>,
-    /// A hash of the field names of each reordered mapping that the template iterated over.
-    ///
-    /// Finding out whether sorting has changed the output takes a second render. The answer is
-    /// cached, with these hashes as part of the cache key (see `order::fingerprint`).
-    pub(super) reordered_names: BTreeSet<u64>,
     /// The host names that the test `backend` has seen.
     pub(super) host_names: BTreeSet<String>,
     /// A warning for each value that the test `backend` has rejected.
     pub(super) skipped_backends: BTreeSet<String>,
     /// The keys of those values.
     pub(super) skipped_keys: BTreeSet<String>,
-    /// The number of different keys that were read.
-    pub(super) keys_read: usize,
     pub(super) usage: KeyUsage,
     /// The message about a value that the template has read, and that is not UTF-8.
     pub(super) binary: Option<String>,
@@ -134,14 +123,6 @@ pub(super) struct Warning {
     pub(super) message: String,
 }
 
-/// The origin of a mapping: the template line that built it and, if it was parsed from an etcd
-/// key's value, that key.
-#[derive(Clone, Debug)]
-pub(super) struct MappingSource {
-    pub(super) line: usize,
-    pub(super) key: Option<Arc<str>>,
-}
-
 /// Returns and clears the type mistakes and other findings that rendering has collected on this
 /// thread.
 pub(super) fn take() -> Findings {
@@ -151,6 +132,15 @@ pub(super) fn take() -> Findings {
 /// Calls `change` on the warnings and statistics of the template that this thread is rendering.
 pub(super) fn update<T>(change: impl FnOnce(&mut Findings) -> T) -> T {
     FINDINGS.with_borrow_mut(change)
+}
+
+/// Runs `step`, whose result does not depend on the order of a mapping's entries. Listing a host's
+/// variables inside `step` therefore causes no warning.
+pub(super) fn ignore_listing<T>(step: impl FnOnce() -> T) -> T {
+    let has_listed = update(|findings| findings.has_listed_host_vars);
+    let result = step();
+    update(|findings| findings.has_listed_host_vars = has_listed);
+    result
 }
 
 /// Records a warning about `value`. If the same mistake recurs on the same line, as in a loop, only

@@ -12,8 +12,7 @@
 use minijinja::value::{Value, ValueKind};
 
 use super::super::text::{find_control, is_printable};
-use super::order::list_pairs;
-use super::rules::list_items;
+use super::rules::{list_items, list_pairs};
 use crate::ansible::is_list;
 
 /// Maximum nesting depth to which `is_allowed` searches a value for line breaks that could inject

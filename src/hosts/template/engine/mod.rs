@@ -5,7 +5,6 @@
 //!
 //! - `rewrite` inserts a runtime check (`probe`) at each operator, condition and filter.
 //! - `rules` defines the type mistakes that the checks detect, and `findings` collects them.
-//! - `order` controls the iteration order of mappings.
 //! - `line_breaks` keeps a key's value from injecting lines into a `syntax: ansible` template's
 //!   output.
 //! - `code` and `unknown` analyze the bytecode without running it.
@@ -23,7 +22,6 @@ mod environment;
 mod error;
 mod findings;
 mod line_breaks;
-mod order;
 mod probe;
 mod program;
 mod rewrite;
@@ -53,16 +51,8 @@ use crate::watched::tree::Tree;
 
 pub use backend::{HostNames, SkippedKeys};
 pub use error::{IN_VARIABLE, NO_VALUE, RenderError};
-pub use order::OrderVerdicts;
 pub(crate) use vars::Vars;
 pub use vars::check_vars;
-
-/// A template counts as large if it reads this many keys, or produces `LARGE_BYTES_MIN` bytes.
-///
-/// For a large template, the engine caches whether sorting mappings changes the output, because
-/// finding that out takes a second rendering.
-const LARGE_KEYS_MIN: usize = 500;
-const LARGE_BYTES_MIN: usize = 32 << 10;
 
 /// The environment variables that templates may read.
 pub type Variables = Arc<BTreeMap<String, String>>;
@@ -71,7 +61,7 @@ pub type Variables = Arc<BTreeMap<String, String>>;
 pub struct Options {
     pub is_ansible: bool,
     /// Whether `strict` is on, explicitly or by default. Using a value of the wrong type is then an
-    /// error, and mappings keep their written order instead of being sorted by key.
+    /// error.
     pub is_strict: bool,
 }
 
@@ -83,8 +73,8 @@ impl Options {
     };
 
     /// Returns whether the template uses neither `strict` nor `syntax: ansible`. Such a template
-    /// must render exactly as it did in release 0.3.0.
-    fn keeps_released_output(self) -> bool {
+    /// lacks `loop.previtem`, `loop.nextitem`, and some outer variables in a macro, and is warned of that.
+    fn is_lenient(self) -> bool {
         !self.is_strict && !self.is_ansible
     }
 }
@@ -101,10 +91,6 @@ pub(crate) struct Input<'a> {
     pub(crate) host: &'a HostFacts,
     /// The host names that are known not to resolve.
     pub(crate) unresolved: &'a HostNames,
-    /// A cache of whether sorting mappings by key changes the template's output, from the previous
-    /// rendering. On a cache miss, the engine renders twice to decide whether to warn about the
-    /// order.
-    pub(crate) order_verdicts: &'a OrderVerdicts,
     /// The maximum number of MiniJinja instructions to execute. Callers set it if they cannot
     /// enforce a time limit.
     pub(crate) fuel: Option<u64>,
@@ -115,7 +101,6 @@ pub(crate) struct Output {
     pub(crate) text: String,
     /// Warnings of the form `NAME:LINE: MESSAGE`. They never contain a key's value, which may be secret.
     pub(crate) warnings: Vec<String>,
-    pub(crate) order_verdicts: OrderVerdicts,
     /// The host names of the backends that the template has tested.
     pub(crate) host_names: HostNames,
     pub(crate) skipped_keys: SkippedKeys,
@@ -142,7 +127,6 @@ pub(crate) fn render(input: &Input<'_>) -> Result<Output, RenderError> {
     environment::adapt(&mut engine, input, &program.names);
     let mode = Mode {
         options,
-        sorts_mappings: options.keeps_released_output(),
         marks_line_breaks: options.is_ansible && environment::reads_keys(&program.names),
     };
 
@@ -166,34 +150,9 @@ pub(crate) fn render(input: &Input<'_>) -> Result<Output, RenderError> {
         Err(error) => return Err(RenderError { warnings, ..error }),
     };
 
-    // Mappings are sorted by key for compatibility with release 0.3.0. Warn if the output would be
-    // different without that sorting.
-    let mut order_verdicts = OrderVerdicts::new();
-    if let Some(mapping) = findings.reordered {
-        let fingerprint = order::fingerprint(input.text, &findings.reordered_names);
-        let known = input.order_verdicts.get(&fingerprint).copied();
-        let changes_file = known.unwrap_or_else(|| {
-            // The answer is not cached, so render again without sorting, and compare.
-            let unsorted = Mode {
-                sorts_mappings: false,
-                ..mode
-            };
-            let (other, _) = program.run(&engine, input, unsorted);
-            other.as_ref() != Ok(&text)
-        });
-
-        if changes_file {
-            warnings.push(locate(name, mapping.line, &order::describe(&mapping)));
-        }
-        if findings.keys_read >= LARGE_KEYS_MIN || text.len() >= LARGE_BYTES_MIN {
-            order_verdicts.insert(fingerprint, changes_file);
-        }
-    }
-
     Ok(Output {
         text,
         warnings,
-        order_verdicts,
         host_names: findings.host_names,
         skipped_keys: findings.skipped_keys,
         usage: findings.usage,

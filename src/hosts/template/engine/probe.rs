@@ -12,9 +12,9 @@ use super::super::text::invalid;
 use super::super::trace;
 use super::code::TruthTest;
 use super::document::DocumentBuilder;
-use super::findings::{self, MappingSource, Mistake};
+use super::findings::{self, Mistake};
 use super::rules::{Rules, is_number, list_items, require_number};
-use super::{Options, line_breaks, order};
+use super::{Options, line_breaks};
 
 /// The name of the internal Jinja test and filter that are inserted into templates to check types:
 ///
@@ -22,13 +22,10 @@ use super::{Options, line_breaks, order};
 /// - The filter runs an [`Action`], which also produces a value.
 pub(super) const PROBE: &str = "__probe";
 
-/// The settings that control type checks, mapping order and line breaks during one rendering.
+/// The settings that control type checks and line breaks during one rendering.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Mode {
     pub(super) options: Options,
-    /// Whether mappings are sorted by key, as release 0.3.0 did. This covers both literals in the
-    /// template and parsed documents.
-    pub(super) sorts_mappings: bool,
     /// Whether strings from the template itself or from `vars` are marked as allowed to print line
     /// breaks. Values from keys get no such mark, so they cannot inject lines into the file.
     ///
@@ -42,14 +39,11 @@ impl Mode {
         self.options.is_ansible && !self.marks_line_breaks
     }
 
-    /// Applies this mode's `marks_line_breaks` or `sorts_mappings` setting to a literal from the
-    /// template.
-    pub(super) fn prepare_literal(self, value: &Value, line: usize) -> Value {
+    /// Applies this mode's `marks_line_breaks` setting to a literal from the template.
+    pub(super) fn prepare_literal(self, value: &Value) -> Value {
         if self.marks_line_breaks {
             // The template's author wrote these line breaks, so they are safe to print.
             line_breaks::allow(value)
-        } else if self.sorts_mappings {
-            order::sort(value.clone(), &MappingSource { line, key: None })
         } else {
             value.clone()
         }
@@ -124,7 +118,6 @@ pub(super) enum Action {
     /// The metadata says which key a string came from, and whether the string is allowed to add
     /// line breaks to the rendered file.
     Derive,
-    SortMapping,
 }
 
 /// Registers a MiniJinja test that runs a `Check`, and a filter that runs an `Action`. The
@@ -243,7 +236,6 @@ impl Probe<Action> {
                     arguments.first().cloned().unwrap_or_default(),
                 ))
             }
-            Action::SortMapping => Ok(self.mode.prepare_literal(&input, self.rules.line)),
         }
     }
 
@@ -261,7 +253,7 @@ impl Probe<Action> {
         let mut apply = |operands: &[Value]| state.apply_filter(name, operands);
         let result = match short_name {
             "replace" if self.mode.marks_line_breaks => apply(&line_breaks::remove_marks(operands)),
-            "dictsort" | "sort" | "tojson" => order::ignore_listing(|| apply(operands)),
+            "dictsort" | "sort" | "tojson" => findings::ignore_listing(|| apply(operands)),
             _ => apply(operands),
         };
         let result = result.map_err(|error| name_unknown(error, name))?;
@@ -288,7 +280,7 @@ impl Probe<Action> {
             && operands.len() <= 2
             && !operands.iter().any(Value::is_kwargs)
             && let Some(text) = input.as_str()
-            && let Some(document) = self.to_builder(input).parse_json(text)
+            && let Some(document) = DocumentBuilder::new(input).parse_json(text)
         {
             return Ok(document);
         }
@@ -298,13 +290,10 @@ impl Probe<Action> {
         let is_default = operands
             .get(1)
             .is_some_and(|default| minijinja::tests::is_sameas(default, &result));
-        Ok(match name {
-            "json" if !is_default => self.to_builder(input).adopt(result),
-            "dict" if self.mode.sorts_mappings => {
-                self.mode.prepare_literal(&result, self.rules.line)
-            }
-            _ => result,
-        })
+        if name == "json" && !is_default {
+            return Ok(DocumentBuilder::new(input).adopt(result));
+        }
+        Ok(result)
     }
 
     /// Tags the `result` of the operation `name` with two facts derived from its `operands`: which
@@ -343,7 +332,7 @@ impl Probe<Action> {
 
         let origin = trace::find_origin(input);
         if matches!(name, "from_json" | "from_yaml") {
-            self.to_builder(input).adopt(result)
+            DocumentBuilder::new(input).adopt(result)
         } else if origin.key.is_none() {
             result
         } else if let Some(parts) = result.downcast_object_ref::<Vec<Value>>() {
@@ -353,16 +342,6 @@ impl Probe<Action> {
                 .collect()
         } else {
             trace::with_origin(result, &origin)
-        }
-    }
-
-    /// Returns a builder that converts the JSON or YAML in `text` to template values. The builder
-    /// keeps track of the key that `text` came from.
-    fn to_builder(&self, text: &Value) -> DocumentBuilder {
-        DocumentBuilder {
-            origin: trace::find_origin(text),
-            line: self.rules.line,
-            sorts_mappings: self.mode.sorts_mappings,
         }
     }
 }

@@ -120,7 +120,6 @@ impl<'s> Program<'s> {
         findings.warnings.sort_by_key(|warning| warning.line);
         findings.binary = binary;
         findings.usage = usage;
-        findings.keys_read = trace::count_reads();
         trace::end();
         (result, findings)
     }

@@ -107,15 +107,15 @@ impl<'s> Rewriter<'_, 's> {
     }
 
     /// Adds the outer variables that MiniJinja leaves out of a macro's closure, such as one that the
-    /// macro only slices. A template that must keep its released output gets a warning instead.
+    /// macro only slices. A lenient template gets a warning instead.
     fn complete_closure(&self, patch: &mut Patch<'s>, uncaptured: &Names<'s>) {
-        let keeps_output = self.mode.options.keeps_released_output();
+        let is_lenient = self.mode.options.is_lenient();
 
         for &name in uncaptured.read.union(&uncaptured.called) {
             // A macro sees `vars` and the functions without a closure.
             let is_set_by_template = self.names.assigned.contains(name);
 
-            if !keeps_output && (is_set_by_template || name == "loop") {
+            if !is_lenient && (is_set_by_template || name == "loop") {
                 patch.instructions.push(Instruction::Enclose(name));
             } else if is_set_by_template && !uncaptured.assigned.contains(name) {
                 patch
@@ -209,11 +209,10 @@ impl<'s> Patch<'s> {
             I::CallFunction(name @ ("json" | "dict" | "range"), count) => {
                 self.call(Action::Function(name.to_owned()), count);
             }
-            // Keep `loop.previtem` and `loop.nextitem` undefined, as they were in release 0.3.0, so
-            // that upgrading oxetcd does not change the rendered files.
+            // Leave `loop.previtem` and `loop.nextitem` undefined, because defining them would change
+            // files that hosts have rendered, and run the commands of their hooks.
             I::GetAttr("previtem" | "nextitem")
-                if self.mode.options.keeps_released_output()
-                    && code.variable(pc - 1) == Some("loop") =>
+                if self.mode.options.is_lenient() && code.variable(pc - 1) == Some("loop") =>
             {
                 self.check_top(Check::Known(Mistake::AdjacentItem));
                 self.instructions
@@ -222,12 +221,8 @@ impl<'s> Patch<'s> {
             I::Slice => self.derive(I::Slice, 4),
             I::Mul | I::Rem if self.mode.marks_line_breaks => self.derive(instruction.clone(), 2),
             I::LoadConst(ref value) => {
-                let value = self.mode.prepare_literal(value, self.line);
+                let value = self.mode.prepare_literal(value);
                 self.keep(I::LoadConst(value));
-            }
-            I::BuildMap(_) if self.mode.sorts_mappings => {
-                self.instructions.push(instruction.clone());
-                self.call(Action::SortMapping, Some(1));
             }
             _ => self.keep(instruction.clone()),
         }

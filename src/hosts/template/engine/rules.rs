@@ -8,8 +8,8 @@ use minijinja::value::{Value, ValueKind};
 use serde::de::IgnoredAny;
 
 use super::super::trace;
+use super::Options;
 use super::findings::{self, Mistake};
-use super::{Options, order};
 use crate::ansible::is_list;
 
 /// The number of items sampled to determine the item type of a collection.
@@ -240,7 +240,7 @@ impl Rules {
         // Report a search that cannot match because the types differ, such as `'80' in [80, 443]`.
         // Accept the search if any sampled element has the same type as `item`, because a list such
         // as `[true, 'true']` mixes types on purpose.
-        let sample = || order::ignore_listing(|| list_items(container)).take(SAMPLE_ITEMS);
+        let sample = || findings::ignore_listing(|| list_items(container)).take(SAMPLE_ITEMS);
         if sample().any(|candidate| candidate.kind() == item.kind()) {
             return Ok(());
         }
@@ -413,7 +413,7 @@ fn find_first_difference(left: &Value, right: &Value) -> Option<(Value, Value)> 
     }
 
     let mut pairs = list_items(left).zip(list_items(right));
-    order::ignore_listing(|| pairs.find(|(left, right)| left != right))
+    findings::ignore_listing(|| pairs.find(|(left, right)| left != right))
 }
 
 /// Returns whether the operand `value` shows that `+` is meant as concatenation, as `'-1'` does in
@@ -429,6 +429,13 @@ fn has_separator(value: &Value) -> bool {
 pub(super) fn list_items(value: &Value) -> impl Iterator<Item = Value> + use<> {
     let items = value.as_object().and_then(|object| object.try_iter());
     items.into_iter().flatten()
+}
+
+pub(super) fn list_pairs(mapping: &Value) -> impl Iterator<Item = (Value, Value)> + use<> {
+    let pairs = mapping
+        .as_object()
+        .and_then(|object| object.try_iter_pairs());
+    pairs.into_iter().flatten()
 }
 
 /// Returns each item's field at a dotted path such as `a.b`, or the items themselves if there is no path.

@@ -77,7 +77,6 @@ fn serve_job(socket: &Arc<UnixStream>) -> io::Result<()> {
     let result = job.execute(&tree, None, |output| {
         let reply = Reply::Rendered {
             warnings: output.warnings,
-            order_verdicts: output.order_verdicts,
             host_names: output.host_names,
             skipped_keys: output.skipped_keys,
             usage: output.usage,

@@ -6,9 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::engine::site::{self, Site};
-use crate::engine::{
-    self, HostNames, Input, Options, OrderVerdicts, Output, RenderError, SkippedKeys, Vars,
-};
+use crate::engine::{self, HostNames, Input, Options, Output, RenderError, SkippedKeys, Vars};
 use crate::host::HostFacts;
 use crate::site::{SiteInput, VarValue};
 use crate::usage::KeyUsage;
@@ -30,7 +28,6 @@ pub struct Job {
     pub host: HostFacts,
     /// The host names of backends that are known not to resolve.
     pub unresolved: HostNames,
-    pub order_verdicts: OrderVerdicts,
     pub task: Task,
 }
 
@@ -72,7 +69,6 @@ pub struct Rendering {
     /// The keys that each template has used, in the same order.
     pub usages: Vec<KeyUsage>,
     pub warnings: Vec<String>,
-    pub order_verdicts: OrderVerdicts,
     pub host_names: HostNames,
     pub skipped_keys: SkippedKeys,
 }
@@ -120,7 +116,6 @@ impl Job {
                     vars: &vars,
                     host: &self.host,
                     unresolved: &self.unresolved,
-                    order_verdicts: &self.order_verdicts,
                     fuel,
                 })?,
                 Task::Check => without_text(engine::check(name, text, *options)?),
@@ -166,7 +161,6 @@ impl Rendering {
     pub(super) fn push(&mut self, output: Output) {
         self.texts.push(output.text);
         self.usages.push(output.usage);
-        self.order_verdicts.extend(output.order_verdicts);
         self.host_names.extend(output.host_names);
         self.skipped_keys.extend(output.skipped_keys);
         for warning in output.warnings {

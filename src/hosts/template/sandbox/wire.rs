@@ -10,7 +10,7 @@ use std::io::{self, Read, Write};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::engine::{HostNames, OrderVerdicts, RenderError, SkippedKeys};
+use crate::engine::{HostNames, RenderError, SkippedKeys};
 use crate::usage::KeyUsage;
 
 /// A message from the child process to its parent.
@@ -23,7 +23,6 @@ pub(super) enum Reply {
     /// frame.
     Rendered {
         warnings: Vec<String>,
-        order_verdicts: OrderVerdicts,
         host_names: HostNames,
         skipped_keys: SkippedKeys,
         usage: KeyUsage,

@@ -215,7 +215,6 @@ impl Supervised<'_> {
                 }
                 Reply::Rendered {
                     warnings,
-                    order_verdicts,
                     host_names,
                     skipped_keys,
                     usage,
@@ -225,7 +224,6 @@ impl Supervised<'_> {
                     return Ok(Output {
                         text,
                         warnings,
-                        order_verdicts,
                         host_names,
                         skipped_keys,
                         usage,

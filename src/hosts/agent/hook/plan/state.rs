@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use oxetcd_hookfile::copies::list_implied_directories;
@@ -19,7 +19,7 @@ use oxetcd_hookfile::schema::wait::Wait;
 use oxetcd_rollout::host::Options;
 use oxetcd_rollout::host::evidence::Limits;
 use oxetcd_system::host::atomic_file::Owner;
-use oxetcd_template::engine::{OrderVerdicts, Variables};
+use oxetcd_template::engine::Variables;
 use oxetcd_template::host::HostVariable;
 use oxetcd_template::watched::subject::Subject;
 
@@ -90,9 +90,6 @@ pub struct StatePlan {
     /// The environment variables that templates can read with `env()`.
     pub(crate) variables: Variables,
     pub(crate) host: HostVariable,
-    /// A cache of whether sorting mappings by key changes each template's output, in which case the
-    /// hook warns. The result is cached because finding it requires rendering the template twice.
-    pub(crate) order_verdicts: Arc<Mutex<OrderVerdicts>>,
     pub(crate) secrecy: Arc<SecrecyCache>,
     pub(crate) resolver: Resolver,
     pub(crate) unit_files: UnitFiles,
@@ -152,7 +149,6 @@ impl StatePlan {
             lacks_owner: false,
             more_keys: hook.more_keys.clone(),
             host: HostVariable::default(),
-            order_verdicts: Arc::default(),
             secrecy: Arc::default(),
             resolver: Resolver::default(),
             unit_files: UnitFiles::default(),

@@ -7,7 +7,6 @@ use tokio::task::{JoinError, spawn_blocking};
 
 use oxetcd_base::access::site_layout::secrets_prefix;
 use oxetcd_base::util::digest::digest;
-use oxetcd_base::util::mutex::lock;
 use oxetcd_client::{Client, RecordError};
 use oxetcd_fleet::hook_keys::SOURCE_NAME;
 use oxetcd_fleet::masking::Secrets;
@@ -254,11 +253,6 @@ async fn run_job(
     mut job: Job,
     tree: &Arc<Tree>,
 ) -> Result<Rendering, PrepareError> {
-    let lock_verdicts = || lock(&plan.order_verdicts);
-
-    // Reuse the cached `order_verdicts`, because computing them takes a second rendering. They
-    // decide whether to warn that a template's output depends on the order of a mapping's keys.
-    job.order_verdicts.clone_from(&lock_verdicts());
     let mut rendering = sandbox::run(job.clone(), tree).await?;
 
     // Render again without the backends whose names do not resolve. The template may then test
@@ -278,7 +272,6 @@ async fn run_job(
         names.append(&mut rendering.host_names);
     }
 
-    lock_verdicts().clone_from(&rendering.order_verdicts);
     Ok(rendering)
 }
 

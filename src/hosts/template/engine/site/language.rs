@@ -24,7 +24,6 @@ pub(super) const BACKENDS: &str = "backends";
 
 const MODE: Mode = Mode {
     options: Options::SITE,
-    sorts_mappings: false,
     marks_line_breaks: false,
 };
 

@@ -9,8 +9,8 @@ use minijinja::value::{Value, ValueKind};
 use super::language::Failure;
 use crate::ansible::{self, is_list};
 use crate::engine::findings::explained;
-use crate::engine::order::list_pairs;
 use crate::engine::rules::list_items;
+use crate::engine::rules::list_pairs;
 use crate::text::check_depth;
 
 /// The delimiters of a mask. Unicode reserves these noncharacters for a program's internal use.

@@ -19,8 +19,8 @@ use minijinja::value::{Value, ValueKind};
 
 use self::language::Failure;
 use self::scope::{Purpose, Session};
-use super::order::list_pairs;
 use super::rules::list_items;
+use super::rules::list_pairs;
 use super::{Output, RenderError, findings};
 use crate::ansible::{self, is_list};
 use crate::site::{EvaluateError, VarValue};

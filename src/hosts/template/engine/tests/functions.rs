@@ -2,7 +2,7 @@
 
 use oxetcd_base::api::Api;
 
-use super::{ANSIBLE, LENIENT, OrderVerdicts, STRICT, render_tree, render_with};
+use super::{ANSIBLE, LENIENT, STRICT, render_tree, render_with};
 use crate::watched::tree::Tree;
 
 const KEYS: &[(&str, &str)] = &[
@@ -177,7 +177,7 @@ fn no_filter_hides_the_replaced_bytes_of_a_binary_value() {
             let render = |value: &[u8]| {
                 let mut tree = Tree::empty("/s", Api::V2, 1);
                 tree.assume("/s/k", Some(value), &mut Default::default());
-                render_tree(&OrderVerdicts::new(), &text, options, tree, &[])
+                render_tree(&text, options, tree, &[])
             };
 
             assert!(render("a\u{fffd}".as_bytes()).is_ok(), "{filter}");

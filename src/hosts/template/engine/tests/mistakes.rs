@@ -1,9 +1,6 @@
 //! Type mistakes, the order of mappings, and unknown names.
 
-use super::{
-    ANSIBLE, LENIENT, Options, OrderVerdicts, Output, RenderError, STRICT, check, render_after,
-    render_with,
-};
+use super::{ANSIBLE, LENIENT, Options, Output, RenderError, STRICT, check, render_with};
 
 /// Keys, and templates with what 0.3.0 renders from them.
 const CASES: &str = include_str!("../../../../../tests/data/templates/type-mistakes.txt");
@@ -59,45 +56,13 @@ fn a_correct_template_gets_no_warning() {
 }
 
 #[test]
-fn only_strict_keeps_the_order_of_a_mapping() {
-    for [text, sorted, written] in read_section("[order]") {
-        let output = render(text, LENIENT).expect(text);
-        assert_eq!(output.text, sorted, "{text}");
-        assert!(
-            output
-                .warnings
-                .concat()
-                .starts_with("t:2: a mapping is sorted"),
-            "{text}"
-        );
-
-        let output = render(text, STRICT).expect(text);
-        assert_eq!(output.text, written, "{text}");
-        assert_eq!(output.warnings, [""; 0], "{text}");
-    }
-}
-
-#[test]
-fn a_large_rendering_compares_the_order_again_only_for_other_names() {
-    let small = "{% for name, on in json(get('/s/m')).items() if on %}{{ name }}{% endfor %}";
-    let large = format!("{small}{}", " ".repeat(40_000));
-    let documents = [
-        r#"{"b": 1, "a": 0}"#,
-        r#"{"b": 1, "a": 1}"#,
-        r#"{"c": 1, "a": 1}"#,
-        r#"{"c": 2, "a": 1}"#,
-        r#"{"a": 1, "c": 2}"#,
-    ];
-
-    for (text, expected) in [(small, [0, 1, 1, 1, 0]), (&large, [0, 0, 1, 1, 0])] {
-        let mut verdicts = OrderVerdicts::new();
-        let counts = documents.map(|document| {
-            let output =
-                render_after(&verdicts, text, LENIENT, &[("/s/m", document)], &[]).expect(document);
-            verdicts = output.order_verdicts;
-            output.warnings.len()
-        });
-        assert_eq!(counts, expected);
+fn a_mapping_keeps_its_written_order() {
+    for [text, written] in read_section("[order]") {
+        for options in [LENIENT, STRICT] {
+            let output = render(text, options).expect(text);
+            assert_eq!(output.text, written, "{text}");
+            assert_eq!(output.warnings, [""; 0], "{text}");
+        }
     }
 }
 

@@ -25,25 +25,14 @@ fn render_with(
     keys: &[(&str, &str)],
     vars: &[&str],
 ) -> Result<Output, RenderError> {
-    render_after(&OrderVerdicts::new(), text, options, keys, vars)
-}
-
-fn render_after(
-    order_verdicts: &OrderVerdicts,
-    text: &str,
-    options: Options,
-    keys: &[(&str, &str)],
-    vars: &[&str],
-) -> Result<Output, RenderError> {
     let mut tree = Tree::empty("/s", Api::V2, 1);
     for (key, value) in keys {
         tree.assume(key, Some(value.as_bytes()), &mut Default::default());
     }
-    render_tree(order_verdicts, text, options, tree, vars)
+    render_tree(text, options, tree, vars)
 }
 
 fn render_tree(
-    order_verdicts: &OrderVerdicts,
     text: &str,
     options: Options,
     tree: Tree,
@@ -65,7 +54,6 @@ fn render_tree(
         vars: &vars,
         host: &host,
         unresolved: &HostNames::from([String::from("unknown")]),
-        order_verdicts,
         fuel: Some(100_000),
     })
 }

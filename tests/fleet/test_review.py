@@ -222,19 +222,16 @@ def test_the_grant_that_a_warning_names_removes_it(programs, processes):
     assert site.review(file) == []
 
 
-def test_a_setting_is_refused_for_a_host_that_is_too_old(programs, processes):
+def test_a_hook_is_refused_for_a_host_that_is_too_old(programs, processes):
     group = HookGroup(programs, processes, "v2")
     old = group.fleet.start_worker("w2", group.fleet.make_token()).wait_until_served()
 
-    # The status that the hook service of release 0.4.0 sends.
-    source = {"api": "v2", "prefixes": [HOOKS], "index": 1}
+    # This hook service knows fewer settings than any supported one.
+    source = {"api": "v2", "prefixes": [HOOKS], "index": 1, "schema": 3}
     loader = {"name": "hooks-from", "state": "up to date", "level": "ok", "hooksFrom": source}
     assert request(old.as_root(), "PUT", "/v2/local/status", {"source": "old", "ttl": 600, "hooks": [loader]})[0] < 300
     wait_for(lambda: '"w2"' in request(group.member.as_root(), "GET", "/v2/fleet/hook-prefixes")[1], "w2 reports")
 
-    settings = {"files": [group.to_template(name="b")], "prune": False, "prepare": "date", "after": [], "min-healthy": 1}
-    for name, value in settings.items():
-        refusal = group.ctl("apply", group.commit(group.to_hook(**{name: value})), status=REFUSED)
-        assert f"`{name}` needs release 0.5.0 on w2;" in refusal
+    refusal = group.ctl("apply", group.commit(group.to_hook()), status=REFUSED)
+    assert "needs a newer release on w2; upgrade" in refusal
     assert group.list_changes() == []
-    group.ctl("apply", group.commit(group.to_hook()))

@@ -12,7 +12,6 @@ import tempfile
 from pathlib import Path
 
 import pytest
-from fixture.fleet import request
 from fixture.hook_group import HOOKS, HookGroup
 from fixture.hooks import HookHost
 from fixture.processes import TIMEOUT, wait_for
@@ -64,26 +63,6 @@ def test_fragile_commands_get_a_warning_that_fails_nothing(programs, processes):
         printed = read_all(*group.etcdctl, *arguments)
         assert "`set -e`" in printed and "`restart: UNIT`" in printed
     wait_for(lambda: "`restart: UNIT`" in group.hosts[0].read_log(), "the host warns")
-
-
-def test_a_host_that_cannot_name_units_is_named_before_any_write(programs, processes):
-    group = HookGroup(programs, processes, "v2")
-    old = group.fleet.start_worker("w2", group.fleet.make_token()).wait_until_served()
-
-    # The hook service of release 0.6.0 reports schema 2.
-    source = {"api": "v2", "prefixes": [HOOKS], "index": 1, "schema": 2}
-    loader = {"name": "hooks-from", "state": "up to date", "level": "ok", "hooksFrom": source}
-    assert request(old.as_root(), "PUT", "/v2/local/status", {"source": "old", "ttl": 600, "hooks": [loader]})[0] < 300
-    wait_for(lambda: '"w2"' in request(group.member.as_root(), "GET", "/v2/fleet/hook-prefixes")[1], "w2 reports")
-
-    for setting in "reload", "restart":
-        refusal = group.ctl("apply", group.commit(f"key: /config/app\n{setting}: oxetcd-test"), status=4)
-        assert f"`{setting}` needs release 0.7.0 on w2;" in refusal
-
-    for setting, named in ("check: 'true'", "`check` without files"), ("wait: {min: '1'}", "`wait` with a number in quotes"):
-        refusal = group.ctl("apply", group.commit(f"key: /config/app\nreload: oxetcd-test\n{setting}"), status=4)
-        assert f"{named} needs release 0.8.0 on w2;" in refusal
-    assert group.list_changes() == []
 
 
 @pytest.mark.parametrize(

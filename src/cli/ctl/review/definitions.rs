@@ -49,7 +49,7 @@ pub(crate) struct DroppedPaths {
 pub(super) struct Definition {
     pub(super) key: String,
     pub(super) hook: Hook,
-    text: String,
+    pub(super) text: String,
     mapping: Option<Node>,
 }
 
@@ -77,10 +77,6 @@ impl Definition {
         }
     }
 
-    pub(super) fn has_setting(&self, setting: &str) -> bool {
-        self.find_setting(None, setting).is_some()
-    }
-
     /// Returns the place of a setting of the hook, or of its item with the index `template`. The
     /// templates come before the other items.
     pub(super) fn locate(&self, template: Option<usize>, setting: &str) -> Place {
@@ -95,7 +91,7 @@ impl Definition {
         Place::new(&self.key, line)
     }
 
-    pub(super) fn find_setting(&self, template: Option<usize>, setting: &str) -> Option<&Node> {
+    fn find_setting(&self, template: Option<usize>, setting: &str) -> Option<&Node> {
         let hook = self.mapping.as_ref()?;
         let mapping = match template {
             Some(index) => find_item_node(hook, index)?,
@@ -144,7 +140,7 @@ impl<'a> Checker<'a> {
         for group in proposal.groups {
             if !group.trusts_caller && self.wanted.keys().any(|key| group.has_key(key)) {
                 let text = format!(
-                    "hosts refuse the hooks that this caller writes below {}: that needs access control, credentials and cluster version 6",
+                    "hosts refuse the hooks that this caller writes below {}: that needs access control and credentials",
                     group.prefix
                 );
                 self.add(Finding::warning(text).at(Place::new(&group.prefix, None)));
@@ -203,7 +199,7 @@ impl<'a> Checker<'a> {
             Ok(definition) => {
                 self.check_settings(&definition);
                 self.check_name(change);
-                self.check_releases(change, &definition);
+                self.check_schema(change, &definition);
                 self.check_minimum(change, &definition);
                 return Some(Arc::new(definition));
             }

@@ -113,12 +113,6 @@ pub(super) fn as_count<T: TryFrom<u64>>(node: &Node) -> Option<T> {
     as_quantity(node)?.as_u64()?.try_into().ok()
 }
 
-/// Returns whether `node` or one of its values is a number in quotes, which 0.7.0 refuses.
-pub fn has_quoted_number(node: &Node) -> bool {
-    let mut values = node.pairs().iter().map(|(_, value)| value).chain([node]);
-    values.any(|value| as_number(value).is_none() && as_quantity(value).is_some())
-}
-
 pub(super) fn as_str(node: &Node) -> Option<&str> {
     let is_string = as_bool(node).is_none() && as_number(node).is_none();
     node.scalar().filter(|_| is_string)

@@ -5,6 +5,9 @@
 use HookKind::{Any, Events, State};
 use Shape::{Command, Group, Mode, Number, Switch, Templates, Text, Texts, Variables};
 
+/// The `HOOK_SCHEMA` of the oldest supported hosts. The row of a setting that they lack has a higher one.
+pub const SCHEMA_MIN: u32 = 4;
+
 /// The description of one setting in a hook file.
 #[derive(Clone, Copy, Debug)]
 pub struct HookKey {
@@ -18,6 +21,8 @@ pub struct HookKey {
     pub help: &'static str,
     /// The kind of hook (event, state or both) that accepts this setting.
     pub of: HookKind,
+    /// The first `HOOK_SCHEMA` whose hosts know the setting.
+    pub schema: u32,
 }
 
 /// The type of a setting's value. It guides the conversion from a cloud-config (YAML 1.1) to a hook file (YAML 1.2).
@@ -168,6 +173,24 @@ pub const FILE_ITEM_KEYS: &[HookKey] = &[
     example(State, "absent", Switch, "true", "Remove dest. A directory is never removed with its contents."),
 ];
 
+/// The settings below `site` in the generated hook of a site's service, each with its first `HOOK_SCHEMA`.
+pub(super) const SITE_KEYS: &[(&str, u32)] = &[
+    ("name", SCHEMA_MIN),
+    ("unit", SCHEMA_MIN),
+    ("more-units", SCHEMA_MIN),
+    ("reloading-paths", SCHEMA_MIN),
+    ("before-start", SCHEMA_MIN),
+    ("after-start", SCHEMA_MIN),
+    ("port", SCHEMA_MIN),
+    ("health", SCHEMA_MIN),
+    ("primary", SCHEMA_MIN),
+    ("at-once", SCHEMA_MIN),
+    ("canary-healthy-for", SCHEMA_MIN),
+    ("backends", SCHEMA_MIN),
+    ("packages", SCHEMA_MIN),
+    ("overwrite", SCHEMA_MIN),
+];
+
 pub(super) fn names(keys: &[HookKey]) -> Vec<&'static str> {
     keys.iter().map(|key| key.name).collect()
 }
@@ -187,6 +210,7 @@ const fn example(
         is_default: false,
         help,
         of,
+        schema: SCHEMA_MIN,
     }
 }
 

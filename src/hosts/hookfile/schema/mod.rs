@@ -19,6 +19,7 @@ pub mod probe;
 pub mod settings;
 pub mod site;
 pub mod stored;
+pub mod support;
 pub mod template;
 pub mod turn;
 pub mod unit_action;

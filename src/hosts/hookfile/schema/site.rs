@@ -13,6 +13,7 @@ use oxetcd_template::quote::is_name;
 use super::announcer::Announcer;
 use super::field::{self, Expected, as_integer, as_name, expected, require};
 use super::health::{self, HealthSetting, KNOWN_SETTINGS};
+use super::keys::SITE_KEYS;
 use super::probe::{PrimaryProbe, Probe};
 use super::template::{self, optional};
 
@@ -199,23 +200,8 @@ fn merge_target(hook: &mut Node, targets: &Node, target: Option<&str>) -> Result
 }
 
 fn read_settings(node: &Node, name: &str) -> Result<SiteSettings, Expected> {
-    const NAMES: &[&str] = &[
-        "name",
-        "unit",
-        "more-units",
-        "reloading-paths",
-        "before-start",
-        "after-start",
-        "port",
-        "health",
-        "primary",
-        "at-once",
-        "canary-healthy-for",
-        "backends",
-        "packages",
-        "overwrite",
-    ];
-    template::check_names(node, NAMES, KNOWN_SETTINGS)?;
+    let known = Vec::from_iter(SITE_KEYS.iter().map(|(name, _)| *name));
+    template::check_names(node, &known, KNOWN_SETTINGS)?;
     if node.get("name").and_then(Node::scalar) != Some(name) {
         return expected("the `name` of the site that stores the hook", node);
     }

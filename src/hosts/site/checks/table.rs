@@ -243,8 +243,6 @@ checks! {
         "An enrolled client may write a prefix from which hosts take hooks.";
     PendingV3Port "pending-v3-port" Warning Yes
         "A member's v3 address differs from `v3-port`, which only `site join` applies.";
-    OldHost "old-host" Error No
-        "A host's release is too old for a setting of its service.";
     BlockedChange "blocked-change" Error No
         "Services would wait for each other, or a rename needs an apply of its own.";
 }

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use oxetcd_base::access::site_layout as layout;
 use oxetcd_base::yaml::report::suggestion;
-use oxetcd_fleet::history::{ByteString, LARGE_SITES};
+use oxetcd_fleet::history::ByteString;
 use oxetcd_fleet::site::{Assignment, Assignments};
 use oxetcd_template::engine::IN_VARIABLE;
 use oxetcd_template::sandbox::Batch;
@@ -141,7 +141,7 @@ pub fn compile(sources: &Sources) -> Result<Compiled, Vec<Diagnostic>> {
     order::check(&resolved, &mut findings);
     mounts::check(&resolved, &mut findings);
     conflicts::check(&compiled.header, &resolved, &mut findings);
-    for error in compiled.check_size(&compiled.keys, LARGE_SITES.0) {
+    for error in compiled.check_size(&compiled.keys) {
         findings.report(Check::SiteSize, &error.file, error.line, error.message);
     }
 
@@ -281,13 +281,9 @@ impl Compiled {
         Some(found)
     }
 
-    /// Returns an error at each of the largest files if `keys` do not fit into a cluster of `cluster_version`.
-    pub(crate) fn check_size(
-        &self,
-        keys: &BTreeMap<String, ByteString>,
-        cluster_version: u32,
-    ) -> Vec<Diagnostic> {
-        let largest = size::check_keys(&self.keys, keys, cluster_version).into_iter();
+    /// Returns an error at each of the largest files if `keys` do not fit into the cluster.
+    pub(crate) fn check_size(&self, keys: &BTreeMap<String, ByteString>) -> Vec<Diagnostic> {
+        let largest = size::check_keys(&self.keys, keys).into_iter();
         let errors = largest.map(|(key, message)| self.locate(Place::Key(key, 1), message));
         errors
             .map(|error| error.with_check(Check::SiteSize))

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use oxetcd_fleet::history::{APPLY_BYTES_MAX, ByteString, LARGE_SITES, SITE_BYTES_MAX};
+use oxetcd_fleet::history::{ByteString, SITE_BYTES_MAX};
 
 /// The number of files that an error about the size names.
 const LARGEST_SHOWN: usize = 3;
@@ -14,37 +14,24 @@ const LARGEST_SHOWN: usize = 3;
 const HOOK_NODES_MAX: usize = 100_000;
 const HOOK_BYTES_MAX: usize = 8 << 20;
 
-/// Returns the keys of the largest `files`, each with an error message, if `keys` do not fit into a cluster of
-/// `cluster_version`. `files` lacks the secrets, so that no message tells the size of one.
+/// Returns the keys of the largest `files`, each with an error message, if `keys` do not fit into the cluster.
+/// `files` lacks the secrets, so that no message tells the size of one.
 pub(crate) fn check_keys<'a>(
     files: &'a BTreeMap<String, ByteString>,
     keys: &BTreeMap<String, ByteString>,
-    cluster_version: u32,
 ) -> Vec<(&'a String, String)> {
     let weigh = |(key, value): (&String, &ByteString)| key.len() + value.len();
     let total: usize = keys.iter().map(weigh).sum();
-
-    let (bytes_max, remedy) = if total > SITE_BYTES_MAX {
-        (
-            SITE_BYTES_MAX,
-            String::from("fetch large files with `prepare`"),
-        )
-    } else if total > APPLY_BYTES_MAX && cluster_version < LARGE_SITES.0 {
-        let remedy = format!(
-            "cluster version {LARGE_SITES} allows {} MiB, so upgrade all members to 0.6.0, and run `etcdctl cluster-version raise`",
-            SITE_BYTES_MAX >> 20
-        );
-        (APPLY_BYTES_MAX, remedy)
-    } else {
+    if total <= SITE_BYTES_MAX {
         return Vec::new();
-    };
+    }
 
     let sizes = files.iter().map(|entry| (entry.0, weigh(entry)));
     let errors = list_largest(sizes).map(|(key, size)| {
         let message = format!(
-            "the site has {} KiB, above the limit of {} MiB, and this file gives {} KiB; {remedy}",
+            "the site has {} KiB, above the limit of {} MiB, and this file gives {} KiB; fetch large files with `prepare`",
             total.div_ceil(1024),
-            bytes_max >> 20,
+            SITE_BYTES_MAX >> 20,
             size.div_ceil(1024)
         );
         (key, message)
@@ -95,8 +82,8 @@ mod tests {
     use crate::tests::edit_example;
     use crate::{SuppliedSecrets, compile};
 
-    /// Compiles the example with further files of these sizes in MiB, and returns its errors in a cluster of `version`.
-    fn check_with_files(sizes: &[usize], version: u32) -> Vec<String> {
+    /// Compiles the example with further files of these sizes in MiB, and returns its errors.
+    fn check_with_files(sizes: &[usize]) -> Vec<String> {
         let mut compiled = compile(&edit_example(&[])).expect("the example is valid");
         let files = compiled
             .keys
@@ -106,35 +93,23 @@ mod tests {
             *value = vec![b'x'; size << 20].into();
         }
 
-        let errors = compiled.check_size(&compiled.keys, version);
+        let errors = compiled.check_size(&compiled.keys);
         errors.iter().map(ToString::to_string).collect()
     }
 
     #[test]
-    fn the_limit_depends_on_the_cluster_version() {
-        assert!(check_with_files(&[3], 0).is_empty());
-        assert!(check_with_files(&[7, 8], 8).is_empty());
+    fn a_site_above_the_limit_is_refused_at_its_largest_files() {
+        assert!(check_with_files(&[7, 8]).is_empty());
 
-        // A member of release 0.5.0 tells no version.
-        for version in [0, 7] {
-            let errors = check_with_files(&[1, 3], version);
-            assert!(
-                errors[0].contains("limit of 4 MiB, and this file gives 3073 KiB"),
-                "{errors:?}"
-            );
-            assert!(errors[0].contains("cluster-version raise"), "{errors:?}");
-        }
-        for version in [7, 8] {
-            let errors = check_with_files(&[7, 9], version);
-            assert!(
-                errors[0].contains("limit of 16 MiB, and this file gives 9217 KiB"),
-                "{errors:?}"
-            );
-            assert!(
-                errors[1].contains("7169 KiB; fetch large files"),
-                "{errors:?}"
-            );
-        }
+        let errors = check_with_files(&[7, 9]);
+        assert!(
+            errors[0].contains("limit of 16 MiB, and this file gives 9217 KiB"),
+            "{errors:?}"
+        );
+        assert!(
+            errors[1].contains("7169 KiB; fetch large files"),
+            "{errors:?}"
+        );
     }
 
     #[test]

@@ -6,7 +6,6 @@ use oxetcd_hookfile::schema::file::Hook;
 
 use super::model::{Action, CommandKind, ServiceChange};
 use super::order::Transition;
-use super::releases::{has_pace, has_primary};
 use super::version::ServiceVersion;
 
 impl Transition<'_> {
@@ -91,7 +90,7 @@ impl Transition<'_> {
             .iter()
             .filter(|change| change.effect.action == Action::Add);
         let mut hosts = Vec::from_iter(added.flat_map(|change| &change.hosts).map(String::as_str));
-        hosts.retain(|host| has_pace(host, status) && !is_adoption(host));
+        hosts.retain(|host| !is_adoption(host));
         if hosts.len() < 2 || total < 3 {
             return None;
         }
@@ -114,6 +113,11 @@ impl Transition<'_> {
         }
         Some(text)
     }
+}
+
+fn has_primary(hook: &Hook) -> bool {
+    let site = hook.site.as_ref();
+    site.is_some_and(|site| site.primary.is_some())
 }
 
 /// Returns whether a host changes the service itself. A turn that only checks it is no canary.

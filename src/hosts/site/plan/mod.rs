@@ -5,7 +5,7 @@
 //!
 //! - `planner` compares the two versions of each service, and `model` has its result.
 //! - `binding` matches the site's targets with the cluster's hosts.
-//! - `releases` names the hosts that are too old for a setting.
+//! - `support` names the hosts that are too old for a service.
 //! - `secrets` merges the supplied secrets with the stored ones.
 //! - `version` parses a site's keys, and `rendering` renders a service for one host, within the site's `budget`.
 //! - `inspection` checks the rendered files, and `modes` the modes that hosts have kept.
@@ -41,11 +41,11 @@ mod offline;
 mod order;
 mod outages;
 mod planner;
-mod releases;
 mod rendering;
 mod secret_faults;
 mod secret_files;
 mod secrets;
+mod support;
 mod survey;
 mod takeover;
 mod template_inputs;

@@ -24,7 +24,7 @@ use super::survey::{self, SiteReaders};
 use super::units::replace_impossible_reloads;
 use super::version::{Fault, Keys, STAND_IN_ADDRESS, ServiceVersion, SiteVersion, to_host_name};
 use super::{
-    addresses, binding, compat, copies, delivery, former_values, harms, modes, releases, secrets,
+    addresses, binding, compat, copies, delivery, former_values, harms, modes, secrets, support,
     takeover,
 };
 use crate::supplied::Misreading;
@@ -80,7 +80,7 @@ pub fn plan(input: &PlanInput<'_>) -> Result<(Plan, WantedKeys), Vec<Diagnostic>
         layout::assignments_key(&compiled.header.name),
         assignments.into(),
     );
-    let oversize = compiled.check_size(&wanted, input.status.cluster_version);
+    let oversize = compiled.check_size(&wanted);
     compiled.policy.judge(oversize)?;
 
     let old = SiteVersion::parse(&input.stored.keys, &stored, input.status);
@@ -107,7 +107,7 @@ pub fn plan(input: &PlanInput<'_>) -> Result<(Plan, WantedKeys), Vec<Diagnostic>
             .or_else(|| transition.find_blocked_takeover())
             .map(|fault| fault.with_check(Check::BlockedChange).locate(compiled)),
     );
-    findings.extend(releases::check_hosts(input, &new));
+    findings.extend(support::check_hosts(input, &new));
     findings.extend(binding::check_hosts(input, &bound));
     findings.extend(addresses::check_reported(input));
     findings.extend(modes::warn_of_kept_modes(input));
@@ -126,8 +126,6 @@ pub fn plan(input: &PlanInput<'_>) -> Result<(Plan, WantedKeys), Vec<Diagnostic>
         plan.notes.push(format!("{outage}, or apply with --force"));
     }
     plan.notes.extend(transition.note_unbalanced_restarts());
-    plan.notes
-        .extend(releases::note_system_files(input.status, &plan.changes));
     plan.rights = binding::compare_rights(&stored, &bound);
     plan.warnings = warnings;
     plan.missing_secrets = merged.missing;

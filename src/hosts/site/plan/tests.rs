@@ -45,6 +45,7 @@ impl Fleet {
             *fleet.host(name) = SiteHost {
                 key: Some(format!("key of {name}")),
                 has_opted_in: true,
+                schema: 4,
                 in_force: ["edge", "shop"].map(String::from).into(),
                 ..SiteHost::default()
             };
@@ -144,6 +145,7 @@ impl Fleet {
 fn the_stored_form_of_assignments_never_changes() {
     let mut fleet = Fleet::new();
     fleet.host("m1").has_opted_in = true;
+    fleet.host("m1").schema = 4;
     fleet.edit_site("[w1, w2]", "[w2, m1, w1], role: live.pool");
 
     let (_, wanted) = fleet.try_plan().expect("a valid site");
@@ -387,11 +389,23 @@ fn a_balancer_cannot_switch_to_a_service_that_needs_the_old_port() {
 }
 
 #[test]
+fn a_host_that_is_too_old_is_named_with_its_services() {
+    let mut fleet = Fleet::new();
+    fleet.host("w1").schema = 3;
+
+    let errors = fleet.try_plan().map(drop).expect_err("w1 is too old");
+    assert_eq!(errors.len(), 1, "{errors:?}");
+    assert!(
+        errors[0]
+            .message
+            .starts_with("shop needs a newer release on w1;"),
+        "{errors:?}"
+    );
+}
+
+#[test]
 fn a_new_primary_check_restarts_nothing_and_orders_only_later_changes() {
     let mut fleet = Fleet::new();
-    for name in ["w1", "w2", "w3"] {
-        fleet.host(name).schema = 4;
-    }
     let settings = "restart: shop\nport: 80\nsecrets: [password]\nprimary: /primary\n";
     fleet.write(SHOP, settings);
 
@@ -421,9 +435,6 @@ fn a_new_primary_check_restarts_nothing_and_orders_only_later_changes() {
 #[test]
 fn a_new_primary_check_with_a_secret_header_restarts_nothing() {
     let mut fleet = Fleet::new();
-    for name in ["w1", "w2", "w3"] {
-        fleet.host(name).schema = 4;
-    }
     let primary = "primary: {path: /primary, headers: {X-Token: '{{ password }}'}}";
     fleet.write(
         SHOP,
@@ -533,9 +544,6 @@ fn a_unit_that_cannot_reload_is_planned_as_a_restart() {
         "restart: shop\nfiles: {/srv/page: {on-change: reload}}",
     ] {
         let mut fleet = Fleet::new();
-        for host in fleet.status.hosts.values_mut() {
-            host.schema = u32::MAX;
-        }
         fleet.write(
             SHOP,
             &format!("port: 80\nsecrets: [password]\n{settings}\n"),

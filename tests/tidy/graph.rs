@@ -72,8 +72,6 @@ const BOUNDARIES: &[&str] = &[
     "src/hosts/agent/hook/state_hook/run.rs",
     "src/hosts/agent/hook/install/site/announcer.rs",
     "src/hosts/agent/hook/record/owned/mod.rs",
-    "src/hosts/site/compile/hook.rs",
-    "src/hosts/site/plan/planner.rs",
 ];
 
 #[test]

@@ -9,9 +9,7 @@
 //! - `path_claims` finds the paths that cannot exist together.
 //! - `units` relates paths to the units of systemd, and `unit_calls` finds the units that a command names.
 //! - `leftovers` describes the files that stay when no hook names them any more.
-//! - `compat` has the announcer for older hosts.
 
-pub mod compat;
 pub mod copies;
 pub mod leftovers;
 pub mod offline;

@@ -13,6 +13,7 @@ pub mod git;
 mod inventory;
 pub mod keys_file;
 mod load;
+mod migrate;
 pub mod plan;
 mod service;
 mod settings;

@@ -62,7 +62,7 @@ fn the_hooks_of_the_example_never_change() {
     let compiled = compile_example(&[]);
     assert!(compiled.warnings.is_empty(), "{:?}", compiled.warnings);
 
-    // Release 0.5.0 had a command in place of `packages`.
+    // The frozen hooks have a command in place of `packages`.
     let mut sources = edit_example(&[]);
     for (service, package) in [("shop", "python3"), ("edge", "nginx")] {
         let path = format!("services/{service}/service.yaml");
@@ -88,7 +88,9 @@ fn the_hooks_of_the_example_never_change() {
         ),
     ] {
         let key = format!("/sites/production/hooks/{name}");
-        let frozen: Value = serde_json::from_str(frozen).expect("the file is JSON");
+        let mut frozen: Value = serde_json::from_str(frozen).expect("the file is JSON");
+        // The last item is the template of the announcer, which only stored hooks have.
+        frozen["files"].as_array_mut().expect("a list").pop();
         assert_eq!(
             String::from_utf8_lossy(&compiled.keys[&key]),
             frozen.to_string()

@@ -11,11 +11,11 @@ use oxetcd_base::util::digest::digest;
 use super::health::HealthSetting;
 use super::probe::{PRIMARY_PROBE_VARIABLE, PROBE_VARIABLE, PrimaryProbe, Probe};
 
-/// The stop delay in a host's unit. Every release reads it as 3 s. The sign lets the announcer tell
-/// this default from an operator's `3` in a drop-in.
+/// The stop delay in a host's unit. The sign lets the announcer tell this default of 3 s
+/// from an operator's `3` in a drop-in.
 pub const DEFAULT_STOP_DELAY: &str = "+3";
 
-pub(crate) const SANDBOX: &str = "\
+const SANDBOX: &str = "\
 NoNewPrivileges=yes
 ProtectSystem=full
 ProtectHome=read-only
@@ -40,8 +40,8 @@ pub struct Announcer {
     /// The directory of the service's instances.
     prefix: String,
     /// The service's main unit.
-    pub(crate) unit: String,
-    pub(crate) probe: Probe,
+    unit: String,
+    probe: Probe,
     pub(crate) primary: Option<PrimaryProbe>,
     check_timeout: Option<Duration>,
     check_interval: Option<Duration>,
@@ -52,19 +52,6 @@ pub struct Announcer {
 pub struct HostLocation {
     pub name: String,
     pub address: String,
-}
-
-/// The parts in which a host's unit differs from the template in a stored hook. The rest is shared,
-/// so editing it would change the stored hook of every service.
-pub(crate) struct UnitParts<'a> {
-    pub(crate) host: &'a str,
-    pub(crate) address: &'a str,
-    /// The address as it is written before a port.
-    pub(crate) bracketed_address: &'a str,
-    pub(crate) dependencies: String,
-    pub(crate) stop_delay: &'a str,
-    pub(crate) check: String,
-    pub(crate) sandbox: &'a str,
 }
 
 impl Announcer {
@@ -100,60 +87,39 @@ impl Announcer {
 
     /// Returns the unit file for `host`. `can_propagate_stop` says whether it has systemd 249 or later.
     pub fn format_unit(&self, host: &HostLocation, can_propagate_stop: bool) -> String {
+        let Self { prefix, unit, .. } = self;
         let HostLocation { name, address } = host;
-        let bracketed_address = if address.contains(':') {
-            &format!("[{address}]")
-        } else {
-            address
+        let value = match self.probe.port {
+            Some(port) if address.contains(':') => format!("[{address}]:{port}"),
+            Some(port) => format!("{address}:{port}"),
+            None => address.clone(),
         };
-        let probe = serde_json::json!(self.probe).to_string();
-        // Comment out the setting that an older systemd would warn about at each reload.
+        let escaped_unit = escape_for_unit(unit);
+
+        // With BindsTo=, each start of the announcer would also request a start of the unit. A
+        // crashing unit would then hit its start limit, and stay down. Before systemd 249, which
+        // added StopPropagatedFrom=, the announcer watches for the crash itself. Comment the setting
+        // out there, because systemd would warn about it at each reload.
         let mark = if can_propagate_stop { "" } else { "#" };
 
+        let probe = serde_json::json!(self.probe).to_string();
+        let check = format_variable("ETCD_ANNOUNCE_CHECK", &self.probe.to_command_line())
+            + &format_variable(PROBE_VARIABLE, &probe)
+            + &self.format_primary().unwrap_or_default();
+        let timing = self.format_timing();
+
+        // Let a check's command do what root can do by hand, such as `podman exec`.
         let primary = self.primary.as_ref();
         let has_command = self.probe.command.is_some()
             || primary.is_some_and(|primary| primary.probe.command.is_some());
-
-        self.assemble(&UnitParts {
-            host: name,
-            address,
-            bracketed_address,
-            // With BindsTo=, each start of the announcer would also request a start of the unit. A
-            // crashing unit would then hit its start limit, and stay down. Before systemd 249, which
-            // added StopPropagatedFrom=, the announcer watches for the crash itself.
-            dependencies: format!("PartOf={0}\n{mark}StopPropagatedFrom={0}", self.unit),
-            stop_delay: DEFAULT_STOP_DELAY,
-            check: self.format_check()
-                + &format_variable(PROBE_VARIABLE, &probe)
-                + &self.format_primary().unwrap_or_default(),
-            // Let a check's command do what root can do by hand, such as `podman exec`.
-            sandbox: if has_command { "" } else { SANDBOX },
-        })
-    }
-
-    pub(crate) fn assemble(&self, parts: &UnitParts<'_>) -> String {
-        let Self { prefix, unit, .. } = self;
-        let UnitParts {
-            host,
-            address,
-            bracketed_address,
-            dependencies,
-            stop_delay,
-            check,
-            sandbox,
-        } = parts;
-        let value = match self.probe.port {
-            Some(port) => &format!("{bracketed_address}:{port}"),
-            None => *address,
-        };
-        let timing = self.format_timing();
-        let escaped_unit = escape_for_unit(unit);
+        let sandbox = if has_command { "" } else { SANDBOX };
 
         format!(
             r#"[Unit]
 Description=Announcement of {unit} in {prefix}
 Documentation=man:etcdctl-announce(1)
-{dependencies}
+PartOf={unit}
+{mark}StopPropagatedFrom={unit}
 After={unit} network.target etcd.service
 StartLimitIntervalSec=0
 
@@ -162,10 +128,10 @@ Type=notify
 Environment=ETCDCTL_DEFAULT_API=2
 Environment=ETCDCTL_STATUS_SOCKET=/run/etcd/client.sock
 Environment=ETCD_HOST_ADDRESS={address}
-Environment=ETCD_ANNOUNCE_KEY={prefix}/{host}
+Environment=ETCD_ANNOUNCE_KEY={prefix}/{name}
 Environment=ETCD_ANNOUNCE_VALUE={value}
 Environment=ETCD_ANNOUNCE_UNIT={escaped_unit}
-Environment=ETCD_ANNOUNCE_STOP_DELAY={stop_delay}
+Environment=ETCD_ANNOUNCE_STOP_DELAY={DEFAULT_STOP_DELAY}
 Environment=ETCD_ANNOUNCE_TTL=10
 Environment=ETCD_ANNOUNCE_REDUNDANT=true
 Environment=ETCD_ANNOUNCE_CHECK_FAILURES=2
@@ -178,10 +144,6 @@ KillMode=mixed
 WantedBy={unit}
 "#
         )
-    }
-
-    pub(crate) fn format_check(&self) -> String {
-        format_variable("ETCD_ANNOUNCE_CHECK", &self.probe.to_command_line())
     }
 
     fn format_primary(&self) -> Option<String> {
@@ -222,4 +184,27 @@ fn escape_for_unit(text: &str) -> String {
         }
     }
     escaped
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_command_is_escaped_for_the_shell_and_systemd() {
+        let probe = Probe {
+            command: Some(String::from("date +%s\necho \"${#a}\" 'b'")),
+            ..Probe::default()
+        };
+        let host = HostLocation {
+            name: String::from("h1"),
+            address: String::from("10.0.0.1"),
+        };
+
+        let unit = Announcer::new(("p", "a"), "a.service", probe, None).format_unit(&host, true);
+        assert!(
+            unit.contains(r#" 'date +%%s\x0aecho \"${#a}\" '\\''b'\\'''""#),
+            "{unit}"
+        );
+    }
 }

@@ -11,6 +11,7 @@ mod inputs;
 pub mod json;
 pub mod key_hook;
 pub mod keys;
+mod migrate;
 pub mod misplaced;
 pub mod odd_key;
 pub mod opt_in;

@@ -14,14 +14,15 @@ use super::announcer::Announcer;
 use super::field::{self, Expected, as_integer, as_name, expected, require};
 use super::health::{self, HealthSetting, KNOWN_SETTINGS};
 use super::keys::SITE_KEYS;
+use super::migrate;
 use super::probe::{PrimaryProbe, Probe};
 use super::template::{self, optional};
 
 /// The `verify-timeout` of a service that does not set `health-timeout`.
 pub const DEFAULT_HEALTH_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The `verify-timeout` of a service that sets `health-timeout` to the default. Every release reads this
-/// text, whereas older hosts would refuse a new setting.
+/// The `verify-timeout` of a service that sets `health-timeout` to the default. The unit
+/// tells it from the number that a service without that setting has.
 pub const WRITTEN_DEFAULT_TIMEOUT: &str = "30s";
 
 /// The settings of a hook that implements one service of a site.
@@ -271,7 +272,7 @@ fn packages(node: &Node) -> Result<Vec<String>, Expected> {
     names.collect()
 }
 
-/// Takes the default modes out of `files`, and drops the announcer's template, which only older hosts use.
+/// Takes the default modes out of `files`.
 fn extract_from_files(hook: &mut Node, settings: &mut SiteSettings) -> Result<(), Expected> {
     let Value::Map(pairs) = &mut hook.value else {
         return Ok(());
@@ -281,8 +282,8 @@ fn extract_from_files(hook: &mut Node, settings: &mut SiteSettings) -> Result<()
         let (Some("files"), Value::List(items)) = (key.scalar(), &mut files.value) else {
             continue;
         };
-        if let Some(path) = settings.announcer.as_ref().map(Announcer::to_path) {
-            items.retain(|item| item.get("dest").and_then(Node::scalar) != path.to_str());
+        if let Some(announcer) = &settings.announcer {
+            migrate::drop_announcer_item(items, announcer);
         }
 
         for item in items {

@@ -112,7 +112,7 @@ fn check_form(
     }
 }
 
-/// Returns the health check, which the hook and the announcer share.
+/// Returns the health check, which is the hook's `verify`.
 pub(super) fn build_probe(site: &str, service: &Service<'_>, values: &Values<'_>) -> Probe {
     let units = values.units().to_vec();
     let port = values.get("port").and_then(|port| port.parse().ok());

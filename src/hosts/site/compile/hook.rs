@@ -8,8 +8,6 @@ use serde_json::{Value, json};
 
 use oxetcd_base::access::site_layout as layout;
 use oxetcd_base::yaml::strict::needs_escape;
-use oxetcd_hookfile::compat::to_announcer_item;
-use oxetcd_hookfile::schema::announcer::Announcer;
 use oxetcd_hookfile::schema::probe::quote_for_shell;
 use oxetcd_hookfile::schema::site::{DEFAULT_HEALTH_TIMEOUT, WRITTEN_DEFAULT_TIMEOUT};
 
@@ -215,13 +213,6 @@ fn build_files(site: &str, resolved: &Resolved<'_>, values: &Values<'_>) -> Vec<
         let HeaderFile { dest, key } = HeaderFile::new(site, service.name, header);
         items.push(json!({"dest": dest, "source-key": key, "syntax": "ansible", "mode": "0600"}));
     }
-
-    if let Some(unit) = values.unit() {
-        let probe = build_probe(site, service, values);
-        let health = health::to_setting(service, HEALTH_FIELDS, values);
-        let announcer = Announcer::new((site, service.name), unit, probe, health.as_ref());
-        items.push(to_announcer_item(&announcer));
-    }
     items
 }
 
@@ -234,7 +225,7 @@ fn to_number(canonical: &str) -> Value {
 }
 
 /// Escapes the characters that JSON allows in a string and YAML does not, because hosts parse a hook as YAML.
-fn escape_for_yaml(json: &str) -> String {
+pub(crate) fn escape_for_yaml(json: &str) -> String {
     let mut escaped = String::with_capacity(json.len());
     for letter in json.chars() {
         if needs_escape(letter) {

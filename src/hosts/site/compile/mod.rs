@@ -1,7 +1,7 @@
 //! Compiles the sources of a site into keys.
 
 mod health;
-mod hook;
+pub(crate) mod hook;
 pub(crate) mod order;
 pub(crate) mod resolve;
 pub(crate) mod size;
@@ -48,7 +48,7 @@ pub struct Compiled {
     pub(crate) policy: Policy,
     pub(crate) addresses: Addresses,
     pub(crate) hidden_hooks: Vec<HiddenHook>,
-    /// The variables of each service as release 0.5.0 has stored them, if the addresses alter them.
+    /// The variables of each service without the members' addresses, if those alter them. Only `migrate` uses them.
     pub(crate) vars_without_addresses: BTreeMap<String, ByteString>,
     /// The names that the templates and the settings of each service can reach, if a host runs it.
     pub(crate) variables: BTreeMap<String, BTreeSet<String>>,

@@ -61,7 +61,7 @@ impl Addresses {
         addresses
     }
 
-    /// Returns whether a group gives an address, which release 0.5.0 did not allow.
+    /// Returns whether a group gives an address.
     pub(crate) fn has_any_in_groups(&self) -> bool {
         self.hosts.values().any(|address| address.is_from_group)
     }

@@ -27,7 +27,6 @@ mod after;
 mod batches;
 mod binding;
 mod budget;
-mod compat;
 mod copies;
 mod delivery;
 mod diff;

@@ -24,11 +24,10 @@ use super::survey::{self, SiteReaders};
 use super::units::replace_impossible_reloads;
 use super::version::{Fault, Keys, STAND_IN_ADDRESS, ServiceVersion, SiteVersion, to_host_name};
 use super::{
-    addresses, binding, compat, copies, delivery, former_values, harms, modes, secrets, support,
-    takeover,
+    addresses, binding, copies, delivery, former_values, harms, modes, secrets, support, takeover,
 };
 use crate::supplied::Misreading;
-use crate::{Check, Diagnostic, Place};
+use crate::{Check, Diagnostic, Place, migrate};
 
 const SILENT: &str = "the host is silent";
 const BEHIND: &str = "the host has not applied the stored version, or its instance is down";
@@ -72,7 +71,7 @@ pub fn plan(input: &PlanInput<'_>) -> Result<(Plan, WantedKeys), Vec<Diagnostic>
     let merged = secrets::merge(compiled, input.stored, input.secrets);
     let mut keys = compiled.keys.clone();
     keys.extend(merged.keys.clone());
-    compat::spare_unchanged(input, &mut keys);
+    migrate::spare_unchanged(compiled, &input.stored.keys, &mut keys);
 
     let assignments = serde_json::json!(bound).to_string();
     let mut wanted = keys.clone();

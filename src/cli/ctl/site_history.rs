@@ -2,50 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::Value;
-
 use oxetcd_base::access::site_layout as layout;
 use oxetcd_client::HistoryError;
 use oxetcd_fleet::history::{HistoryEntry, HistoryQuery, KeyDiff};
 use oxetcd_fleet::site::Assignments;
 use oxetcd_fleet::site_names::name_key;
+use oxetcd_site::describe_hook;
 use oxetcd_template::site::{SiteVars, VarValue};
 
 use crate::session::Session;
 use crate::terminal::diff::{DiffValues, format_key_diff, indent_safely};
-
-/// The settings of `service.yaml` that have a value of their own in the hook, with its JSON pointer.
-const SETTINGS: [(&str, &str); 20] = [
-    ("packages", "/site/packages"),
-    ("prepare", "/prepare"),
-    ("check", "/check"),
-    ("before-start", "/site/before-start"),
-    ("after-start", "/site/after-start"),
-    ("port", "/site/port"),
-    ("health.timeout", "/site/health/timeout"),
-    ("health.interval", "/site/health/interval"),
-    ("primary", "/site/primary/path"),
-    ("primary", "/site/primary/command"),
-    ("primary.timeout", "/site/primary/options/timeout"),
-    ("primary.interval", "/site/primary/options/interval"),
-    ("health-timeout", "/verify-timeout"),
-    ("healthy-for", "/healthy-for"),
-    ("canary-healthy-for", "/site/canary-healthy-for"),
-    ("at-once", "/site/at-once"),
-    ("min-healthy", "/min-healthy"),
-    ("timeout", "/timeout"),
-    ("overwrite", "/site/overwrite"),
-    ("drift", "/drift"),
-];
-
-const PATH_SETTINGS: [&str; 6] = [
-    "mode",
-    "default-mode",
-    "owner",
-    "directory",
-    "link",
-    "absent",
-];
 
 /// The statements of a generated document, each with a target to which it applies.
 type Facts = BTreeSet<(String, String)>;
@@ -128,7 +94,7 @@ fn list_facts(site: &str, key: &str, json: &[u8]) -> Option<Facts> {
             Some(list_variables(&SiteVars::from_json(json).ok()?))
         }
         Some(service) if key == layout::hook_key(site, service) => {
-            list_settings(&serde_json::from_slice::<Value>(json).ok()?)
+            describe_hook(site, service, json)
         }
         Some(_) => None,
     }
@@ -189,81 +155,4 @@ fn format_value(value: &VarValue) -> String {
         }
         VarValue::Unusable(_) => "(unusable)".to_owned(),
     }
-}
-
-fn list_settings(hook: &Value) -> Option<Facts> {
-    let mut facts = Facts::new();
-    for entry in hook["targets"].as_array()? {
-        let mut merged = hook.as_object()?.clone();
-        merged.extend(entry.as_object()?.clone());
-
-        for setting in describe_settings(&Value::Object(merged)) {
-            for target in entry["for"].as_array()? {
-                facts.insert((setting.clone(), target.as_str()?.to_owned()));
-            }
-        }
-    }
-    Some(facts)
-}
-
-/// Translates the hook of one target back into the settings of its service.
-fn describe_settings(hook: &Value) -> Vec<String> {
-    let mut settings = Vec::new();
-    for (name, pointer) in SETTINGS {
-        let value = hook.pointer(pointer).unwrap_or(&Value::Null);
-        if !matches!(value, Value::Null | Value::Bool(false)) {
-            settings.push(format!("{name}: {value}"));
-        }
-    }
-
-    if let Some(unit) = hook["site"]["unit"].as_str() {
-        let withdraws = hook["withdraw"].as_bool().unwrap_or(true);
-        let verb = if withdraws { "restart" } else { "reload" };
-        let mut units = vec![unit];
-        units.extend(list_texts(&hook["site"]["more-units"]));
-        settings.push(format!("{verb}: {}", units.join(", ")));
-    }
-    for path in list_texts(&hook["site"]["reloading-paths"]) {
-        settings.push(format!("{path}: on-change \"reload\""));
-    }
-    if let Some([.., flag, health]) = hook["verify"].as_array().map(Vec::as_slice)
-        && let Some(kind @ ("path" | "command")) =
-            flag.as_str().and_then(|flag| flag.strip_prefix("--"))
-    {
-        if hook["site"]["health"].is_null() {
-            settings.push(format!("health: {health}"));
-        } else {
-            settings.push(format!("health.{kind}: {health}"));
-        }
-    }
-
-    // Omit the headers' values, which may be credentials.
-    let site = &hook["site"];
-    for (check, options) in [
-        ("health", &site["health"]),
-        ("primary", &site["primary"]["options"]),
-    ] {
-        for (name, _) in options["headers"].as_object().into_iter().flatten() {
-            settings.push(format!("{check}.headers: {name}"));
-        }
-    }
-
-    // Only the generated announcer is inline.
-    let files = hook["files"].as_array().into_iter().flatten();
-    for file in files.filter(|file| file["inline"].is_null()) {
-        let path = file["dest"].as_str().unwrap_or_default();
-        for name in PATH_SETTINGS {
-            if let Some(value) = file.get(name) {
-                settings.push(format!("{path}: {name} {value}"));
-            }
-        }
-    }
-    settings
-}
-
-fn list_texts(list: &Value) -> impl Iterator<Item = &str> {
-    list.as_array()
-        .into_iter()
-        .flatten()
-        .filter_map(Value::as_str)
 }

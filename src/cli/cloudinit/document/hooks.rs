@@ -248,7 +248,12 @@ fn setting(shape: Shape, entry: &Entry<'_>, what: &str, report: &mut Report) -> 
                 Setting::Bool(value),
             )
         }
-        Shape::Text | Shape::Texts | Shape::Command | Shape::Number | Shape::Mode => {
+        Shape::Text
+        | Shape::Choice(_)
+        | Shape::Texts
+        | Shape::Command
+        | Shape::Number
+        | Shape::Mode => {
             let text = entry.text(what, report)?;
             // An unquoted `644` is a mistake for `0644`: YAML reads it as decimal, but file modes
             // are octal. Pass it on as a number, which the hook's validation rejects.

@@ -312,7 +312,7 @@ impl fmt::Display for Problem {
                     "`check` needs `reload`, `restart`, `files` or `once: true`"
                 )
             }
-            ProblemKind::OtherKind(name, State) if settings::NAMES.contains(name) => {
+            ProblemKind::OtherKind(name, State) if needs_files(name) => {
                 write!(f, "`{name}` needs `templates` or `files`")
             }
             ProblemKind::OtherKind(name, State) => {
@@ -686,7 +686,7 @@ impl Fields<'_> {
     fn check_kind(&mut self, kind: HookKind) {
         let has_templates = self.has_files();
         let others = HOOK_KEYS.iter().filter(|key| {
-            let lacks_templates = settings::NAMES.contains(&key.name) && !has_templates;
+            let lacks_templates = key.needs_files && !has_templates;
             lacks_templates || ![Any, kind].contains(&key.of)
         });
 
@@ -740,6 +740,11 @@ impl Fields<'_> {
         };
         self.problems.push(to_problem(key, error));
     }
+}
+
+fn needs_files(setting: &str) -> bool {
+    let mut keys = HOOK_KEYS.iter();
+    keys.any(|key| key.name == setting && key.needs_files)
 }
 
 /// Converts the `error` in the value of the setting `key`.

@@ -4,9 +4,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::keys::{
-    ACTIONS, CHOICES, FILE_ITEM_KEYS, HOOK_KEYS, HookKey, Shape, TEMPLATE_ITEM_KEYS,
-};
+use super::keys::{ACTIONS, FILE_ITEM_KEYS, HOOK_KEYS, HookKey, Shape, TEMPLATE_ITEM_KEYS};
 
 /// Returns the schema of a hook, in draft 7. It has no `$schema` and no `$ref`, so that another schema can embed it.
 pub fn describe_hook() -> Value {
@@ -25,10 +23,7 @@ pub fn describe_hook() -> Value {
 fn describe_table(table: &[HookKey]) -> Value {
     let mut properties = Map::new();
     for setting in table {
-        let mut property = match CHOICES.iter().find(|(name, _)| *name == setting.name) {
-            Some((_, words)) => json!({"enum": words}),
-            None => describe_shape(setting.shape),
-        };
+        let mut property = describe_shape(setting.shape);
         property["description"] = json!(setting.help);
         properties.insert(setting.name.to_owned(), property);
     }
@@ -40,6 +35,7 @@ fn describe_shape(shape: Shape) -> Value {
 
     match shape {
         Shape::Text => word,
+        Shape::Choice(words) => json!({"enum": words}),
         Shape::Texts | Shape::Command => json!({"type": ["string", "array"], "items": word}),
         Shape::Switch => json!({"type": "boolean"}),
         Shape::Number => json!({"type": ["number", "string"], "minimum": 0}),

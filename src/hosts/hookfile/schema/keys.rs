@@ -3,7 +3,7 @@
 //! Each setting has one row here, and one field in `Hook` or `Template`.
 
 use HookKind::{Any, Events, State};
-use Shape::{Command, Group, Mode, Number, Switch, Templates, Text, Texts, Variables};
+use Shape::{Choice, Command, Group, Mode, Number, Switch, Templates, Text, Texts, Variables};
 
 /// The `HOOK_SCHEMA` of the oldest supported hosts. The row of a setting that they lack has a higher one.
 pub const SCHEMA_MIN: u32 = 4;
@@ -21,6 +21,8 @@ pub struct HookKey {
     pub help: &'static str,
     /// The kind of hook (event, state or both) that accepts this setting.
     pub of: HookKind,
+    /// Whether only a hook with `templates` or `files` accepts this setting.
+    pub needs_files: bool,
     /// The first `HOOK_SCHEMA` whose hosts know the setting.
     pub schema: u32,
 }
@@ -29,6 +31,8 @@ pub struct HookKey {
 #[derive(Clone, Copy, Debug)]
 pub enum Shape {
     Text,
+    /// One of these words.
+    Choice(&'static [&'static str]),
     /// A string or a list of strings.
     Texts,
     Switch,
@@ -61,7 +65,7 @@ pub enum HookKind {
 pub const HOOK_KEYS: &[HookKey] = &[
     example(Any, "key", Texts, "/services", "Key to watch (required). In a state hook it may be a list, whose first key names \
         the rollout."),
-    default(Any, "api", Text, "v2", "Keyspace of the key: v2 or v3. A v3 key need not begin with a slash."),
+    default(Any, "api", Choice(&["v2", "v3"]), "v2", "Keyspace of the key: v2 or v3. A v3 key need not begin with a slash."),
     example(Any, "reload", Texts, "haproxy", "Unit, or list of units, to reload once for a batch of changes, in place of \
         command. This makes the hook a state hook. A unit that has failed or cannot reload is restarted, and a stopped one stays \
         stopped."),
@@ -73,7 +77,7 @@ pub const HOOK_KEYS: &[HookKey] = &[
         hooks)."),
     example(Any, "environment", Variables, "{SITE: a}", "Additional environment variables."),
     default(Any, "timeout", Number, "300", "Timeout for the command, in seconds or with a unit."),
-    default(Any, "on-failure", Text, "continue", "Action after the last failed attempt: continue; stop the hook until its \
+    default(Any, "on-failure", Choice(&["continue", "stop", "rollback"]), "continue", "Action after the last failed attempt: continue; stop the hook until its \
         file changes or the service restarts; or, with templates, rollback to the last files that passed."),
     default(Events, "debounce", Number, "0", "Time without further changes of a key before its latest change is handled, in \
         milliseconds or with a unit (0 = handle every change)."),
@@ -86,21 +90,21 @@ pub const HOOK_KEYS: &[HookKey] = &[
     example(State, "files", Templates, "[{copy: /services/key, dest: /etc/app.key}]", "Paths that the hook owns: templates, \
         copies, directories, links and absent paths. Whatever needs templates works with files too."),
     default(State, "prune", Switch, "false", "Remove the paths that the hook has created and no longer names, also when the \
-        hook itself is removed."),
+        hook itself is removed.").with_files(),
     example(State, "retire-command", Command, "[nginx, -s, reload]", "Command that runs when the hook is removed, after its \
-        files are gone. All hosts may run it at once (default: the reload that the command implies)."),
+        files are gone. All hosts may run it at once (default: the reload that the command implies).").with_files(),
     example(State, "prepare", Command, "[/srv/app/fetch, v1.3.0]", "Idempotent command that runs before any file changes, when \
         it is new on the host or its text has changed. A rollback does not reverse it."),
     example(State, "after", Texts, "[tls]", "Hooks that must have passed with a change before this hook begins to apply it."),
     example(State, "vars", Texts, "[/services/vars.yml]", "Keys of the hook that hold YAML or JSON documents, whose top-level \
         names become variables of the templates. A later document overrides an earlier one. A key with ${host}, the name of \
-        the host, may be missing."),
+        the host, may be missing.").with_files(),
     example(State, "strict", Switch, "true", "Fail on a type mistake in a template, such as arithmetic on the text of a key \
-        (default: true with vars, and for a hook from a key; otherwise false, which only warns)."),
+        (default: true with vars, and for a hook from a key; otherwise false, which only warns).").with_files(),
     example(State, "check", Command, "[nginx, -t]", "Command that must pass first, with all new files in place. If it fails, the old \
         files are restored and the command does not run."),
-    default(State, "drift", Text, "restore", "Action when another program changes a rendered file: restore it and run the \
-        command, or only report the edit and leave it until the rendered file changes."),
+    default(State, "drift", Choice(&["restore", "report"]), "restore", "Action when another program changes a rendered file: restore it and run the \
+        command, or only report the edit and leave it until the rendered file changes.").with_files(),
     default(State, "once", Switch, "false", "Run the command once for a batch of changes, without the ETCD_WATCH_ variables."),
     example(State, "verify", Command, "[app, --ping]", "Command that must pass after the command; it is repeated for up to \
         verify-timeout."),
@@ -116,7 +120,7 @@ pub const HOOK_KEYS: &[HookKey] = &[
         leave healthy: a number, or majority (default: 1)."),
     default(State, "withdraw", Switch, "true", "Withdraw the services named in services before the command, and announce them \
         again after verify has passed."),
-    default(State, "show-output", Text, "root", "Users who see the output of a failed step on other hosts: root, readers (of the \
+    default(State, "show-output", Choice(&["root", "readers", "none"]), "root", "Users who see the output of a failed step on other hosts: root, readers (of the \
         hook's keys) or none."),
     default(State, "follower", Switch, "true", "Without rollout, be a subscriber: make turns, drains and reboots wait until this hook has applied \
         the announcements that it watches."),
@@ -126,15 +130,6 @@ pub const HOOK_KEYS: &[HookKey] = &[
 
 /// The settings that say what a hook does after a change. They exclude each other.
 pub(super) const ACTIONS: [&str; 3] = ["reload", "restart", "command"];
-
-/// The settings that take one of a few words.
-pub(super) const CHOICES: [(&str, &[&str]); 5] = [
-    ("api", &["v2", "v3"]),
-    ("drift", &["restore", "report"]),
-    ("on-failure", &["continue", "stop", "rollback"]),
-    ("show-output", &["root", "readers", "none"]),
-    ("syntax", &["jinja", "ansible"]),
-];
 
 const ROLLOUT_KEYS: &[(&str, Shape)] = &[(AT_ONCE, Number)];
 pub(super) const AT_ONCE: &str = "at-once";
@@ -148,7 +143,7 @@ pub const TEMPLATE_ITEM_KEYS: &[HookKey] = &[
     example(State, "inline", Text, "\"{{ get('/motd') }}\"", "Text of the template, instead of source."),
     example(State, "source-key", Text, "/services/app.conf", "One of the hook's keys whose value is the template, instead of \
         source. Whoever may write it controls the file, and can read all keys of the hook."),
-    default(State, "syntax", Text, "jinja", "Dialect of the template: jinja, or ansible for Ansible's whitespace rules, its \
+    default(State, "syntax", Choice(&["jinja", "ansible"]), "jinja", "Dialect of the template: jinja, or ansible for Ansible's whitespace rules, its \
         #jinja2: header and its way of printing values."),
     example(State, "dest", Text, "/etc/app.conf", "Path of the file to write (required)."),
     example(State, "mode", Mode, "\"0644\"", "Permissions of the file (default: unchanged; for a new file 0644, or 0600 with a secret)."),
@@ -191,6 +186,15 @@ pub(super) const SITE_KEYS: &[(&str, u32)] = &[
     ("overwrite", SCHEMA_MIN),
 ];
 
+impl HookKey {
+    const fn with_files(self) -> Self {
+        Self {
+            needs_files: true,
+            ..self
+        }
+    }
+}
+
 pub(super) fn names(keys: &[HookKey]) -> Vec<&'static str> {
     keys.iter().map(|key| key.name).collect()
 }
@@ -210,6 +214,7 @@ const fn example(
         is_default: false,
         help,
         of,
+        needs_files: false,
         schema: SCHEMA_MIN,
     }
 }

@@ -8,9 +8,6 @@ use oxetcd_template::watched::subject::Subject;
 use super::field::{Expected, as_name, as_str, expected, list_values, require};
 use super::template::WATCHED;
 
-/// The settings that are valid only in a hook with `templates` or `files`.
-pub(super) const NAMES: [&str; 5] = ["vars", "strict", "drift", "prune", "retire-command"];
-
 /// The placeholder for the host's name in `vars`.
 pub const HOST: &str = "${host}";
 

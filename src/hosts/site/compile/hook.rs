@@ -16,6 +16,7 @@ use super::resolve::Resolved;
 use super::values::Values;
 use crate::service::paths::Content;
 use crate::service::{HEALTH_FIELDS, PRIMARY_FIELDS};
+use crate::settings::{Kind, PATH, SERVICE, Setting, Shape};
 
 /// Returns the text of a service's hook, or `None` if no host runs the service.
 ///
@@ -60,54 +61,38 @@ fn build_settings(site: &str, resolved: &Resolved<'_>, values: &Values<'_>) -> V
     }
 
     let backends: Vec<&String> = resolved.usage.backends.keys().collect();
-    let overwrites = values.get("overwrite") == Some("true");
     let mut hook = json!({
         "key": keys,
-        "site": {"name": site, "backends": backends, "overwrite": overwrites},
+        "site": {"name": site, "backends": backends, "overwrite": false},
         "files": build_files(site, resolved, values),
         "environment": {"DEBIAN_FRONTEND": "noninteractive"},
         "services": [],
+        // The pace is the service's `at-once`, which is below `site`.
         "rollout": {"at-once": 1},
         "prune": true,
         "wait": {"min": 0},
     });
 
-    for name in ["prepare", "check", "drift"] {
-        if let Some(text) = values.get(name) {
-            hook[name] = json!(text);
-        }
-    }
-    if let Some(seconds) = values.get("timeout") {
-        hook["timeout"] = to_number(seconds);
-    }
-    if values.get("packages").is_some() {
-        hook["site"]["packages"] = json!(BTreeSet::from_iter(values.list("packages")));
-    }
-    if let Some(port) = values.get("port") {
-        hook["site"]["port"] = to_number(port);
-    }
-
+    copy_settings(&mut hook, SERVICE, "", values);
     add_units(&mut hook, resolved, values);
 
-    for command in ["before-start", "after-start"] {
-        if let Some(text) = values.get(command) {
-            hook["site"][command] = json!(text);
-            hook["on-failure"] = json!("rollback");
-            // These steps run around the hook's command, so a service without a unit needs one too.
-            if values.unit().is_none() {
-                hook["command"] = json!("true");
-            }
+    if values.get("before-start").is_some() || values.get("after-start").is_some() {
+        hook["on-failure"] = json!("rollback");
+        // These steps run around the hook's command, so a service without a unit needs one too.
+        if values.unit().is_none() {
+            hook["command"] = json!("true");
         }
     }
 
     if values.unit().is_some() || values.get("health").is_some() {
         hook["verify"] = json!(build_probe(site, resolved.service, values).to_words());
         let default = json!(DEFAULT_HEALTH_TIMEOUT.as_secs());
-        hook["verify-timeout"] = match values.get("health-timeout").map(to_number) {
-            Some(seconds) if seconds == default => json!(WRITTEN_DEFAULT_TIMEOUT),
-            Some(seconds) => seconds,
-            None => default,
-        };
+        let timeout = &mut hook["verify-timeout"];
+        if timeout.is_null() {
+            *timeout = default;
+        } else if *timeout == default {
+            *timeout = json!(WRITTEN_DEFAULT_TIMEOUT);
+        }
         hook["on-failure"] = json!("rollback");
     }
     let health = health::to_setting(resolved.service, HEALTH_FIELDS, values);
@@ -117,25 +102,27 @@ fn build_settings(site: &str, resolved: &Resolved<'_>, values: &Values<'_>) -> V
     if let Some(primary) = health::to_setting(resolved.service, PRIMARY_FIELDS, values) {
         hook["site"]["primary"] = health::to_stored_primary(&primary);
     }
-    if let Some(seconds) = values.get("healthy-for") {
-        hook["healthy-for"] = to_number(seconds);
-    }
-    add_pace(&mut hook, values);
     hook
 }
 
-/// Adds the settings of the order of turns. `rollout` stays at one host, which is safe for every leader.
-fn add_pace(hook: &mut Value, values: &Values<'_>) {
-    if let Some(limit) = values.get("at-once") {
-        hook["site"]["at-once"] = json!(limit);
-    }
-    if let Some(seconds) = values.get("canary-healthy-for") {
-        hook["site"]["canary-healthy-for"] = to_number(seconds);
-    }
-    match values.get("min-healthy") {
-        Some("majority") => hook["min-healthy"] = json!("majority"),
-        Some(count) => hook["min-healthy"] = to_number(count),
-        None => {}
+/// Copies the settings of `table` that have a slot. `dest` is the path that has them, or empty for the service.
+fn copy_settings(mapping: &mut Value, table: &[Setting], dest: &str, values: &Values<'_>) {
+    for setting in table {
+        let texts = values.list_for_path(dest, setting.name);
+        let (Some(path), Some(text)) = (setting.to_path(), texts.first()) else {
+            continue;
+        };
+
+        let slot = path
+            .iter()
+            .fold(&mut *mapping, |outer, name| &mut outer[name]);
+        *slot = match setting.shape {
+            Shape::Values(_) => json!(BTreeSet::from_iter(texts)),
+            Shape::Scalar(Kind::Boolean | Kind::True) => json!(text == "true"),
+            Shape::Scalar(Kind::Port | Kind::Time | Kind::Timeout) => to_number(text),
+            Shape::Scalar(Kind::Minimum) if text != "majority" => to_number(text),
+            _ => json!(text),
+        };
     }
 }
 
@@ -187,20 +174,14 @@ fn build_files(site: &str, resolved: &Resolved<'_>, values: &Values<'_>) -> Vec<
                 }
             }
             Content::Directory => json!({"directory": true, "create-dirs": true}),
-            Content::Link => {
-                json!({"link": values.get_for_path(dest, "link"), "create-dirs": true})
-            }
+            Content::Link => json!({"create-dirs": true}),
             Content::KeptLink(target) => json!({"link": target, "create-dirs": true}),
             Content::Absent => json!({"absent": true}),
         };
         item["dest"] = json!(dest);
+        copy_settings(&mut item, PATH, dest, values);
 
-        if let Some(owner) = values.get_for_path(dest, "owner") {
-            item["owner"] = json!(owner);
-        }
-        if let Some(mode) = values.get_for_path(dest, "mode") {
-            item["mode"] = json!(mode);
-        } else if let Content::File { source, .. } = path.content {
+        if let (None, Content::File { source, .. }) = (item.get("mode"), &path.content) {
             let is_private = resolved.usage.private_paths.contains(dest.as_str());
             let mode = if source.is_executable { 0o755 } else { 0o644 };
             let mask = if is_private { 0o700 } else { 0o777 };

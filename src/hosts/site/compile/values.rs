@@ -19,7 +19,11 @@ impl Values<'_> {
 
     /// Returns all values of a setting of the service, in their written order.
     pub(crate) fn list(&self, name: &str) -> &[String] {
-        let values = self.0.get("").and_then(|settings| settings.get(name));
+        self.list_for_path("", name)
+    }
+
+    pub(crate) fn list_for_path(&self, path: &str, name: &str) -> &[String] {
+        let values = self.0.get(path).and_then(|settings| settings.get(name));
         values.map(Vec::as_slice).unwrap_or_default()
     }
 

@@ -1,5 +1,5 @@
-//! The settings of `site.yaml` and `service.yaml`. The parser and the JSON Schemas follow from these tables, and a
-//! test compares the reference with them.
+//! The settings of `site.yaml` and `service.yaml`. The parser, the JSON Schemas, the plain copies in a
+//! hook and their names in the history follow from these tables, and a test compares the reference with them.
 
 pub(crate) mod document;
 pub(crate) mod reference;
@@ -35,6 +35,19 @@ pub(super) struct Setting {
     pub(super) name: &'static str,
     pub(super) shape: Shape,
     pub(super) help: &'static str,
+    /// Where the generated hook has the value. `None` if the hook does not have it as it is written.
+    pub(super) slot: Option<Slot>,
+}
+
+/// The place of a setting's value in the generated hook.
+#[derive(Clone, Copy)]
+pub(super) enum Slot {
+    /// The setting of the same name in the hook, or for a path in its item of `files`.
+    Same,
+    /// The hook's setting of this other name.
+    Renamed(&'static str),
+    /// The setting of the same name below `site`.
+    Site,
 }
 
 #[derive(Clone, Copy)]
@@ -171,22 +184,22 @@ pub(super) const SERVICE: &[Setting] = &[
         "packages",
         Shape::Values(Kind::Package),
         "The packages that apt or dnf installs if they are missing.",
-    ),
+    ).stored(Slot::Site),
     scalar(
         "prepare",
         Kind::Command,
         "An idempotent command that installs or fetches something.",
-    ),
+    ).stored(Slot::Same),
     scalar(
         "check",
         Kind::Command,
         "A command that must pass with the new files in place.",
-    ),
+    ).stored(Slot::Same),
     scalar(
         "before-start",
         Kind::Command,
         "An idempotent command that runs before the units, such as a migration.",
-    ),
+    ).stored(Slot::Site),
     setting(
         "restart",
         Shape::Values(Kind::Unit),
@@ -201,12 +214,12 @@ pub(super) const SERVICE: &[Setting] = &[
         "after-start",
         Kind::Command,
         "An idempotent command that runs after the units have started or reloaded.",
-    ),
+    ).stored(Slot::Site),
     scalar(
         "port",
         Kind::Port,
         "The TCP port at which other hosts reach the service.",
-    ),
+    ).stored(Slot::Site),
     setting(
         "health",
         Shape::ScalarOrTable(Kind::Health, HEALTH),
@@ -221,32 +234,32 @@ pub(super) const SERVICE: &[Setting] = &[
         "health-timeout",
         Kind::Timeout,
         "The time that the service may need to become healthy (default: 30 s).",
-    ),
+    ).stored(Slot::Renamed("verify-timeout")),
     scalar(
         "healthy-for",
         Kind::Time,
         "The time for which each host must stay healthy (default: 10 s on the first host, and 1 s after a restart on the others).",
-    ),
+    ).stored(Slot::Same),
     scalar(
         "canary-healthy-for",
         Kind::Time,
         "The time for which the first host must stay healthy, in place of healthy-for.",
-    ),
+    ).stored(Slot::Site),
     scalar(
         "at-once",
         Kind::AtOnce,
         "The number or the percentage of hosts that change together after the first (default: 1).",
-    ),
+    ).stored(Slot::Site),
     scalar(
         "min-healthy",
         Kind::Minimum,
         "The number of instances that must stay healthy, or majority (default: 1).",
-    ),
+    ).stored(Slot::Same),
     scalar(
         "timeout",
         Kind::Timeout,
         "The time that the installation of packages and each command may take (default: 300 s; for packages, 300 s without progress).",
-    ),
+    ).stored(Slot::Same),
     setting(
         "after",
         Shape::List(Kind::Name),
@@ -271,12 +284,12 @@ pub(super) const SERVICE: &[Setting] = &[
         "overwrite",
         Kind::Boolean,
         "Allows replacing a differing file that the site has not written.",
-    ),
+    ).stored(Slot::Site),
     scalar(
         "drift",
         Kind::Drift,
         "With `report`, hosts keep another program's edits of the files (default: restore).",
-    ),
+    ).stored(Slot::Same),
     setting(
         "allow",
         Shape::List(Kind::Check),
@@ -313,15 +326,16 @@ pub(super) const HEALTH: &[Setting] = &[
 ];
 
 pub(super) const PATH: &[Setting] = &[
-    scalar("mode", Kind::Mode, "The permissions, in quotes."),
-    scalar("owner", Kind::Owner, "USER, USER:GROUP or :GROUP."),
-    scalar("directory", Kind::True, "Makes the path a directory."),
-    scalar("link", Kind::Link, "The target of a symbolic link."),
+    scalar("mode", Kind::Mode, "The permissions, in quotes.").stored(Slot::Same),
+    scalar("owner", Kind::Owner, "USER, USER:GROUP or :GROUP.").stored(Slot::Same),
+    scalar("directory", Kind::True, "Makes the path a directory.").stored(Slot::Same),
+    scalar("link", Kind::Link, "The target of a symbolic link.").stored(Slot::Same),
     scalar(
         "absent",
         Kind::True,
         "Removes a file, a link or an empty directory.",
-    ),
+    )
+    .stored(Slot::Same),
     scalar(
         "on-change",
         Kind::Reload,
@@ -335,11 +349,34 @@ pub(super) const PATH: &[Setting] = &[
 ];
 
 const fn setting(name: &'static str, shape: Shape, help: &'static str) -> Setting {
-    Setting { name, shape, help }
+    Setting {
+        name,
+        shape,
+        help,
+        slot: None,
+    }
 }
 
 const fn scalar(name: &'static str, kind: Kind, help: &'static str) -> Setting {
     setting(name, Shape::Scalar(kind), help)
+}
+
+impl Setting {
+    const fn stored(self, slot: Slot) -> Self {
+        Self {
+            slot: Some(slot),
+            ..self
+        }
+    }
+
+    /// Returns the names that lead to the setting's value in the generated hook, if it has a slot.
+    pub(super) fn to_path(&self) -> Option<Vec<&'static str>> {
+        Some(match self.slot? {
+            Slot::Same => vec![self.name],
+            Slot::Renamed(name) => vec![name],
+            Slot::Site => vec!["site", self.name],
+        })
+    }
 }
 
 impl Kind {

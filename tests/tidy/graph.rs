@@ -68,10 +68,6 @@ const BOUNDARIES: &[&str] = &[
     "src/common/rollout/coordinator/steps.rs",
     "src/common/rollout/host/deployer/reports.rs",
     "src/common/rollout/host/machine/queries.rs",
-    "src/hosts/agent/hook/record/edits.rs",
-    "src/hosts/agent/hook/state_hook/run.rs",
-    "src/hosts/agent/hook/install/site/announcer.rs",
-    "src/hosts/agent/hook/record/owned/mod.rs",
 ];
 
 #[test]

@@ -32,7 +32,7 @@ pub(crate) struct Version {
     /// The index of the key's last write. The value 0 forces the key to count as changed, and is
     /// used when a new cluster has replaced the old one.
     pub(crate) index: u64,
-    /// The digest of the key's value. `None` for a directory, and in state files of earlier releases.
+    /// The digest of the key's value. `None` for a directory, and if the state file lacks it.
     pub(crate) digest: Option<u64>,
 }
 
@@ -299,8 +299,7 @@ impl Ledger {
         self.advance();
     }
 
-    /// Fills in missing value digests from `listed`. Digests are missing if an earlier release
-    /// wrote the state file. Returns whether any digest was added.
+    /// Fills in missing value digests from `listed`. Returns whether any digest was added.
     pub(crate) fn add_digests(&mut self, mut listed: KnownKeys) -> bool {
         listed.retain(|key, version| {
             version.digest.is_some() && self.known.get(key) == Some(&version.index.into())

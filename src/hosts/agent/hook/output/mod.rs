@@ -6,10 +6,12 @@
 //!
 //! - `staging` prepares each change, and `directory` handles the directories that a hook owns.
 //! - `link` chooses the permissions of a file that replaces a symbolic link.
+//! - `migrate` names the temporary files of earlier releases.
 
 pub(super) mod directory;
 pub(super) mod fault;
 pub(crate) mod link;
+mod migrate;
 mod staging;
 
 use std::ffi::OsString;
@@ -36,9 +38,6 @@ pub(super) use staging::Staging;
 
 /// The name prefix of a new file before it is renamed into place.
 pub(super) const NEW: &str = ".etcd-new-";
-
-/// The name prefix of the old files that releases up to 0.4.0 kept during a replacement.
-const UNDO: &str = ".etcd-undo-";
 
 /// The prefix of the temporary name under which a replaced file is kept, so that it can be restored
 /// if the hook's `check` or another replacement fails.
@@ -478,15 +477,14 @@ pub(super) fn to_temporary(path: &Path, prefix: &str) -> PathBuf {
     path.with_file_name(format!("{prefix}{name:.16}~"))
 }
 
-/// Removes the temporary files that a killed process left beside `dest`. Also looks for them under
-/// the names that older releases used.
+/// Removes the temporary files that a killed process left beside `dest`.
 pub(super) fn remove_temporaries(dest: &Path) -> io::Result<()> {
     let Some(dest) = open(dest)? else {
         return Ok(());
     };
 
-    let paths =
-        [NEW, UNDO, KEPT].map(|prefix| [beside(&dest, prefix), to_temporary(&dest, prefix)]);
+    let paths = [NEW, KEPT, migrate::UNDO]
+        .map(|prefix| [beside(&dest, prefix), to_temporary(&dest, prefix)]);
     let mut found = paths
         .iter()
         .flatten()

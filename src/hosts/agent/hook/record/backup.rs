@@ -11,14 +11,12 @@ use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 
 use oxetcd_system::host::atomic_file;
 
+use super::migrate;
 use super::owned::OwnedPaths;
 use super::state_file::RenderRecord;
 use super::unchecked::restore_old_files;
 use crate::hook::output::{self, NEW};
 use crate::hook::plan::state::StatePlan;
-
-/// The file name prefix of the backups that releases up to 0.2.0 kept beside the rendered files.
-const OLD: &str = ".etcd-old-";
 
 /// Returns the path for the backup of `dest`.
 ///
@@ -141,23 +139,8 @@ pub(crate) fn clear_directories(plan: &StatePlan, record: &RenderRecord) -> Vec<
         .filter_map(|dest| dest.parent())
         .collect();
 
-    // Old releases kept backups beside the rendered files, where a service could load them by
-    // mistake. Move or remove those backups. Scan whole directories, to include backups of files
-    // that are no longer rendered.
-    for entry in directories
-        .into_iter()
-        .flat_map(fs::read_dir)
-        .flatten()
-        .flatten()
-    {
-        let path = entry.path();
-        let name = entry.file_name();
-        let name = name.to_str().and_then(|name| name.strip_prefix(OLD));
-        let Some(name) = name.filter(|name| !["", ".", ".."].contains(name)) else {
-            continue;
-        };
-
-        let dest = path.with_file_name(name);
+    // Move or remove the backups beside the rendered files, where a service could load them by mistake.
+    for (path, dest) in directories.into_iter().flat_map(migrate::list_backups_in) {
         let shown = path.display();
         lines.push(match (move_old(plan, &dest, &path), locate(plan, &dest)) {
             (Ok(()), Some(backup)) => format!("moved the backup {shown} to {}", backup.display()),

@@ -7,7 +7,7 @@ use oxetcd_base::util::digest::digest;
 use oxetcd_hookfile::steps::{has_new_start_command, list_start_commands};
 use oxetcd_rollout::host::evidence::Definition;
 
-use super::compat;
+use super::migrate;
 use super::state_file::{NO_VERIFY, RenderRecord};
 use crate::hook::plan::state::StatePlan;
 
@@ -46,7 +46,7 @@ impl StatePlan {
             format!("{} [{mode}, {user}, {group}]", file.dest.display())
         });
         let mut files = Vec::from_iter(files);
-        compat::add_announcer_item(&mut files, &self.hook);
+        migrate::add_announcer_item(&mut files, &self.hook);
 
         let settings = variables
             .map(|(name, value)| format!("{name}={value}"))

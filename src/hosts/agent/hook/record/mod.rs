@@ -8,7 +8,7 @@
 //! - `access` records the modes of files that have no `mode`, and keeps secrets out of public ones.
 //! - `registration` records which rollout the hook has joined.
 //! - `owned` records which paths the hook has created, and decides which to prune.
-//! - `inheritance` carries over the state of a renamed hook, and `compat` that of an older release.
+//! - `inheritance` carries over the state of a renamed hook, and `migrate` converts that of an earlier release.
 //!
 //! What a rollback restores:
 //!
@@ -32,7 +32,6 @@ pub(crate) mod access;
 pub(crate) mod attributes;
 pub(crate) mod backup;
 pub(crate) mod claim;
-pub(crate) mod compat;
 pub(crate) mod declared;
 pub(crate) mod drift;
 mod edits;
@@ -41,6 +40,7 @@ pub(crate) mod good;
 pub(crate) mod inheritance;
 pub(crate) mod lineage;
 pub(crate) mod lock_file;
+pub(crate) mod migrate;
 pub(crate) mod origin;
 pub(crate) mod owned;
 pub(crate) mod refusal;

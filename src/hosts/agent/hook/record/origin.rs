@@ -20,6 +20,7 @@ use oxetcd_template::usage::KeyUsage;
 use oxetcd_template::watched::tree::{Tree, clean, is_within};
 
 use super::drift::is_left_alone;
+use super::migrate;
 use super::state_file::RenderRecord;
 use crate::hook::output::is_in_place;
 use crate::hook::plan::state::{FileSource, StatePlan};
@@ -44,9 +45,8 @@ pub(crate) struct Origin {
     is_oxetcd: bool,
     /// A sample of all watched keys. Empty for a hook without files, which no expiring key holds.
     keys: Vec<String>,
-    /// Every permanent key that the hook has used. Releases before 0.9.0 neither write nor read it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    permanent: Option<Vec<String>>,
+    /// Every permanent key that the hook has used.
+    permanent: Vec<String>,
     /// The ID of the cluster that has been found to lack the keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     held_in: Option<String>,
@@ -77,7 +77,7 @@ impl Origin {
             cluster: tree.cluster.clone(),
             is_oxetcd: tree.is_oxetcd,
             keys,
-            permanent: Some(list_used_permanent_keys(plan, tree, usages)),
+            permanent: list_used_permanent_keys(plan, tree, usages),
             held_in: None,
         };
         if Self::load(plan).as_ref() != Some(&origin) {
@@ -99,13 +99,18 @@ impl Origin {
     }
 
     fn forget_below(&mut self, prefixes: &[String]) {
-        for keys in [&mut self.keys].into_iter().chain(&mut self.permanent) {
+        for keys in [&mut self.keys, &mut self.permanent] {
             keys.retain(|key| !prefixes.iter().any(|prefix| is_within(key, prefix)));
         }
     }
 
     fn load(plan: &StatePlan) -> Option<Self> {
-        saved_file::peek(&to_path(plan))
+        Self::from_stored(saved_file::peek(&to_path(plan))?)
+    }
+
+    fn from_stored(mut stored: serde_json::Value) -> Option<Self> {
+        migrate::add_permanent_keys(&mut stored);
+        serde_json::from_value(stored).ok()
     }
 }
 
@@ -161,7 +166,7 @@ pub(crate) fn find_hold(
         origin.forget_below(applied);
         // Only an apply or a restore writes a site's keys, so they never return one by one.
         if plan.is_service() {
-            origin.permanent = Some(Vec::new());
+            origin.permanent.clear();
         }
     }
 
@@ -246,12 +251,9 @@ fn compare(origin: Option<&Origin>, record: &RenderRecord, tree: &Tree) -> Optio
     };
     let Some(origin) = origin else {
         // Pause the hook until at least one watched key appears to have been restored. A check for
-        // each key is not possible, because an earlier release did not record the hook's keys.
+        // each key is not possible, because the record of the hook's keys is missing or damaged.
         return (!tree.list_keys().into_iter().any(suffices)).then_some(hold);
     };
-
-    // An earlier release has not recorded which keys are permanent, so each of them may be.
-    let permanent = origin.permanent.as_ref().unwrap_or(&origin.keys);
 
     // Look for missing keys in each watched subtree separately, because the cluster's data may be
     // only partly restored. For example, the settings may be back while the passwords are still
@@ -259,7 +261,7 @@ fn compare(origin: Option<&Origin>, record: &RenderRecord, tree: &Tree) -> Optio
     let mut missing = BTreeSet::new();
     for part in tree.parts() {
         let sample = list_within(&origin.keys, &part.root);
-        let permanent = list_within(permanent, &part.root);
+        let permanent = list_within(&origin.permanent, &part.root);
         let is_missing = |key: &&str| tree.find(key).is_none();
 
         // A backup that has some of the keys is an earlier state of them, which lacks the newer ones.
@@ -276,7 +278,7 @@ fn compare(origin: Option<&Origin>, record: &RenderRecord, tree: &Tree) -> Optio
 
     let first: &str = missing.first().copied()?;
     Some(Hold {
-        expected: BTreeSet::from_iter(origin.keys.iter().chain(permanent)).len(),
+        expected: BTreeSet::from_iter(origin.keys.iter().chain(&origin.permanent)).len(),
         missing: missing.len(),
         example: Some(excerpt(first)),
         ..hold
@@ -301,11 +303,11 @@ mod tests {
     #[test]
     fn all_keys_must_be_back_unless_the_cluster_has_inherited_them() {
         let fixture = include_str!("../../../../../tests/data/hook-state/app.origin");
-        let parse = |text: &str| serde_json::from_str::<Origin>(text).ok();
+        let parse = |text: &str| Origin::from_stored(serde_json::from_str(text).expect("JSON"));
         let (own, of_etcd) = (parse(fixture), parse(&fixture.replace("true", "false")));
         assert_eq!(
-            serde_json::to_string(&own).expect("JSON"),
-            fixture.trim_end()
+            own.as_ref().expect("an origin").permanent,
+            ["/app/a", "/app/b"]
         );
         assert_eq!(parse(&fixture.replace(":1,", ":2,")), None);
 

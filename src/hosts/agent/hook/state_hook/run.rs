@@ -40,7 +40,7 @@ use crate::hook::record::inheritance::{inherit_passed_commands, inherit_pending_
 use crate::hook::record::owned;
 use crate::hook::record::registration::{Registration, to_group};
 use crate::hook::record::state_file::{RecordFile, RenderRecord};
-use crate::hook::record::{compat, undo};
+use crate::hook::record::{migrate, undo};
 use crate::hook::render::empty_source::wait_for_sources;
 use crate::hook::render::latest::HookRenderer;
 use crate::hook::render::prepare::{Prepared, SourceCheck};
@@ -127,7 +127,7 @@ pub(in crate::hook) async fn run(
     drop(gate);
 
     notify.record_lock(&plan.name);
-    compat::adopt_announcer(&mut record);
+    migrate::adopt_announcer(&mut record);
     record.adapt(&plan)?;
     Box::pin(wait_for_release(&plan, &stage)).await;
     inherit_passed_commands(&plan, &file, &mut record)?;

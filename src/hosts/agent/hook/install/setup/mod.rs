@@ -2,7 +2,7 @@
 //!
 //! - `inventory` asks the package manager what is installed, and `packages` installs the rest.
 //! - `stall` limits an installation's time without progress.
-//! - `owed_starts` remembers the daemons that an installation has held back.
+//! - `owed_starts` remembers the daemons that an installation has held back, and `migrate` converts an earlier record of them.
 //! - `defaults` recognizes the unchanged configuration files of packages.
 //! - `system_files` applies the files in `sysusers.d`, `tmpfiles.d` and `sysctl.d`.
 //! - `sysctl` selects the kernel parameters to set and to restore.
@@ -13,6 +13,7 @@
 pub(super) mod defaults;
 mod directory;
 pub(crate) mod inventory;
+mod migrate;
 pub(crate) mod owed_starts;
 pub(crate) mod packages;
 pub(crate) mod stall;

@@ -4,14 +4,15 @@
 //! so it survives an undo, a rename, and the package's move to another service.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use oxetcd_system::host::atomic_file::{remove_if_exists, sync_directory_of};
 
 use super::directory::locate_directory;
-use super::inventory::{find_unit_package, list_with_dependencies};
+use super::inventory::list_with_dependencies;
+use super::migrate::create_owed_directory;
 use crate::hook::output::WriteError;
 use crate::hook::plan::state::StatePlan;
 
@@ -34,7 +35,7 @@ impl OwedStarts {
     }
 
     fn read_in(shared: &Path, listed: &[String]) -> io::Result<Self> {
-        let directory = create_directory(shared)?;
+        let directory = create_owed_directory(shared)?;
         let mut owed = Self::default();
         if fs::read_dir(&directory)?.next().is_none() {
             return Ok(owed);
@@ -60,40 +61,4 @@ impl OwedStarts {
         }
         Ok(())
     }
-}
-
-/// Returns the directory `owed`. A new one gets the starts that release 0.6.0 has kept only by service.
-pub(super) fn create_directory(shared: &Path) -> io::Result<PathBuf> {
-    let directory = shared.join("owed");
-    if directory.exists() {
-        return Ok(directory);
-    }
-
-    // Fill it under another name, because its existence marks the conversion as done.
-    let temporary = tempfile::tempdir_in(shared)?;
-    convert_held_files(shared, temporary.path())?;
-    match fs::rename(&temporary, &directory) {
-        Err(error) if !directory.exists() => Err(error),
-        // Another hook may have been faster.
-        Ok(()) | Err(_) => Ok(directory),
-    }
-}
-
-fn convert_held_files(shared: &Path, directory: &Path) -> io::Result<()> {
-    for entry in fs::read_dir(shared)? {
-        let held = entry?.path();
-        if held.extension().is_none_or(|extension| extension != "held") {
-            continue;
-        }
-
-        for unit in fs::read_to_string(held)?.lines() {
-            if let Some(package) = find_unit_package(unit) {
-                let path = directory.join(package);
-                let mut file = File::options().create(true).append(true).open(path)?;
-                writeln!(file, "{unit}")?;
-                file.sync_all()?;
-            }
-        }
-    }
-    Ok(())
 }

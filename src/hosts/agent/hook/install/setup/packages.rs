@@ -12,7 +12,8 @@ use oxetcd_system::host::atomic_file;
 
 use super::directory::locate_directory;
 use super::inventory::{Inventory, query};
-use super::owed_starts::{self, OwedStarts};
+use super::migrate;
+use super::owed_starts::OwedStarts;
 use crate::hook::output::WriteError;
 use crate::hook::plan::state::StatePlan;
 use crate::hook::process::unconfined;
@@ -125,7 +126,7 @@ fn write_scripts(directory: &Path) -> io::Result<()> {
     let mut builder = DirBuilder::new();
     builder.recursive(true).mode(0o700);
     builder.create(directory.join("bin"))?;
-    owed_starts::create_directory(directory)?;
+    migrate::create_owed_directory(directory)?;
 
     for (name, text) in SCRIPTS {
         atomic_file::write(&directory.join(name), text.as_bytes(), 0o700)?;

@@ -17,7 +17,7 @@ use crate::hook::install::deploy::{Applier, ApplyError, in_thread};
 use crate::hook::install::units::owned_units::{ANNOUNCER, has_systemd, list_owned_units};
 use crate::hook::output::{NewFile, WriteError};
 use crate::hook::plan::state::StatePlan;
-use crate::hook::record::compat;
+use crate::hook::record::migrate;
 use crate::hook::record::site::AnnouncerUnit;
 use crate::hook::record::state_file::RenderRecord;
 use crate::systemd::{UnitState, run_systemctl};
@@ -160,7 +160,7 @@ impl Applier {
     /// Removes the unit file of the announcer, which must have been stopped.
     pub(crate) async fn delete_announcer(&mut self) -> Result<(), ApplyError> {
         if let (Some(started), true) = (&self.record.site.announcer, has_systemd()) {
-            compat::remove_copy(&started.name);
+            migrate::remove_copy(&started.name);
             let path = Path::new(UNIT_DIRECTORY).join(&started.name);
             let removed = atomic_file::remove_if_exists(&path);
             removed.map_err(|error| ApplyError::Write(WriteError::new(&path, error)))?;
@@ -217,7 +217,7 @@ impl Applier {
             });
             writing.await?;
         }
-        Ok(compat::remove_copy(&announcer.name) || differs)
+        Ok(migrate::remove_copy(&announcer.name) || differs)
     }
 
     /// Makes the next turn restart the announcer.

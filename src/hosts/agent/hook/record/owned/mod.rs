@@ -25,8 +25,8 @@ use oxetcd_hookfile::wanted::{Content, Rendered};
 use oxetcd_template::watched::tree::Tree;
 
 use self::neighbors::Neighbors;
-use super::compat;
 use super::declared::find_declaring_hook;
+use super::migrate;
 use super::state_file::RenderRecord;
 use crate::hook::output::directory::{self, resolve};
 use crate::hook::output::{NewFile, WriteError, fault_point, remove_temporaries};
@@ -169,7 +169,7 @@ impl OwnedPaths {
         };
 
         if owned.is_of_site {
-            compat::drop_announcer_path(&mut owned.paths, path);
+            migrate::drop_announcer_path(&mut owned.paths, path);
         }
 
         // Prune nothing on the word of a file that another user could have written.
@@ -211,7 +211,7 @@ impl OwnedPaths {
         fault_point()?;
         let mut stored = serde_json::to_value(self)?;
         if let (Some(site), true) = (plan.hook.site_name(), self.is_of_site) {
-            compat::add_announcer_path(&mut stored, site, &plan.name);
+            migrate::add_announcer_path(&mut stored, site, &plan.name);
         }
         saved_file::write(&plan.state.with_extension(EXTENSION), &stored)
     }

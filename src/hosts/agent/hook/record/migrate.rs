@@ -1,5 +1,7 @@
-//! Converts from and to the state of releases 0.5.0 and 0.6.0, in which a site's announcer is one of
-//! the hook's files.
+//! Converts the state that earlier releases have left on a host.
+//!
+//! In the state of releases 0.5.0 and 0.6.0, a site's announcer is one of the hook's files. Later
+//! releases up to 0.8.0 have kept it in the digest of an attempt, and in the list of owned paths.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -17,6 +19,9 @@ use crate::hook::output::directory::resolve;
 
 /// The directory of the adapted copy that release 0.6.0 makes. systemd prefers it to the unit itself.
 const COPY_DIRECTORY: &str = "/etc/systemd/system.control";
+
+/// The file name prefix of the backups that releases up to 0.2.0 kept beside the rendered files.
+const BACKUP_PREFIX: &str = ".etcd-old-";
 
 /// Takes over the announcer that an older release has started, so that it needs no restart.
 pub(crate) fn adopt_announcer(record: &mut RenderRecord) {
@@ -89,4 +94,30 @@ pub(super) fn drop_announcer_path<T>(paths: &mut BTreeMap<PathBuf, T>, file: &Pa
         let path = path.to_string_lossy();
         !(path.starts_with(&start) && path.ends_with(&end))
     });
+}
+
+/// Completes a `stored` origin of a release before 0.9.0. That has not recorded which keys are
+/// permanent, so each of them may be.
+pub(super) fn add_permanent_keys(stored: &mut Value) {
+    if let Value::Object(fields) = stored
+        && let Some(keys) = fields.get("keys").cloned()
+    {
+        fields.entry("permanent").or_insert(keys);
+    }
+}
+
+/// Lists the backups that release 0.2.0 has left in `directory`, each with the path of its file. That
+/// file may no longer be rendered.
+pub(super) fn list_backups_in(directory: &Path) -> Vec<(PathBuf, PathBuf)> {
+    let mut backups = Vec::new();
+    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+        let name = entry.file_name();
+        let name = name
+            .to_str()
+            .and_then(|name| name.strip_prefix(BACKUP_PREFIX));
+        if let Some(name) = name.filter(|name| !["", ".", ".."].contains(name)) {
+            backups.push((entry.path(), directory.join(name)));
+        }
+    }
+    backups
 }

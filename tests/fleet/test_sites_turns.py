@@ -48,7 +48,8 @@ def test_a_confirmed_return_ends_before_the_stop_delay(site, processes):
     w1.run("systemctl", "stop", "etcd-announce@production.shop")
     entry = "/services/production.shop/w1", f"127.0.0.1:{site.ports['w1']['shop_port']}"
     options = "--check", "etcdctl site probe --unit shop.service", "--stop-delay", "10m"
-    processes.start("announcer", *w1.enter, "etcdctl", "announce", *entry, *options)
+    probe = 'ETCD_ANNOUNCE_PROBE={"units": ["shop.service"]}'
+    processes.start("announcer", *w1.enter, "env", probe, "etcdctl", "announce", *entry, *options)
 
     wait_for(lambda: read_announcer(site, "shop").get("stopDelay") == 600, "the new announcer writes the key")
     wait_for(lambda: has_settled(read_announcer(site, "shop")), "the balancer's confirmation ends the return")

@@ -12,6 +12,7 @@ tracker_announcer() {
   tracker_unit "check-$1.service" '[Service]' "User=$1" Environment=ETCD_HOST_ADDRESS=127.0.0.1 \
     Environment=ETCD_ANNOUNCE_UNIT=web.service \
     'Environment="ETCD_ANNOUNCE_CHECK=etcdctl site probe --unit web.service --unit worker.service --port 8000 --path /"' \
+    "Environment='ETCD_ANNOUNCE_PROBE={\"units\":[\"web.service\",\"worker.service\"],\"port\":8000,\"path\":\"/\"}'" \
     "ExecStart=/usr/bin/etcdctl announce /checked/$1 up --ttl 10 --check-failures 2"
 }
 

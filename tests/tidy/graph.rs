@@ -59,7 +59,6 @@ const HOOK_FOLDERS: &[&str] = &[
 
 /// The files at which the messages and the state of older releases arrive or leave. Only they may call a converter in `compat`.
 const BOUNDARIES: &[&str] = &[
-    "src/hosts/agent/announce/check.rs",
     "src/cli/ctl/change/wait.rs",
     "src/cli/ctl/rollout/applied_file.rs",
     "src/cli/ctl/rollout/keys_poller.rs",

@@ -78,8 +78,8 @@ impl BackupStatus {
         };
 
         let succeeded_at = modified(directory.join(".last-success"));
-        // Older releases made backups without recording them. If there is no record, assume that
-        // the last backup was made when the systemd timer last fired.
+        // If there is no record, assume that the last backup
+        // was made when the systemd timer last fired.
         let timer_stamp = modified(TIMER_STAMP);
         let elapsed_at = if record.is_none() { timer_stamp } else { None };
         let since = scheduled_at.and(succeeded_at.or(scheduled_at.max(elapsed_at)));

@@ -37,7 +37,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(500);
 /// members.
 const HEDGE_AFTER: Duration = Duration::from_millis(500);
 
-/// The delay before retrying a server that does not support drains, in case it has been upgraded.
+/// The delay before retrying a server that does not support drains, in case it has been replaced by one that does.
 const UNSUPPORTED_PAUSE: Duration = Duration::from_secs(30);
 
 /// The drain state of this host, according to the last successful check.

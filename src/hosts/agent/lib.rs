@@ -12,7 +12,6 @@
 
 pub mod announce;
 pub mod backups;
-mod compat;
 pub mod drain;
 pub mod health;
 #[doc(hidden)]

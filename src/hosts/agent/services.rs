@@ -35,16 +35,7 @@ pub(crate) struct LocalService {
 impl LocalService {
     /// Returns the statuses of this service's announcers.
     pub(crate) fn select<'a>(&self, announcers: &'a [Item]) -> impl Iterator<Item = &'a Item> {
-        // Prefer a match on both keyspace and key. Fall back to the key alone, because announcers
-        // of release 0.2.0 report no keyspace.
-        let has_exact = announcers.iter().any(|item| item.label() == self.name);
-        announcers.iter().filter(move |item| {
-            if has_exact {
-                item.label() == self.name
-            } else {
-                item.key_or_name() == self.key
-            }
-        })
+        announcers.iter().filter(|item| item.label() == self.name)
     }
 
     /// Returns the systemd unit that this service's announcer is bound to.
@@ -201,9 +192,7 @@ pub(crate) fn may_be_announced(service: &Item) -> bool {
 }
 
 pub(crate) fn is_only_drained(service: &Item) -> bool {
-    // An announcer of release 0.2.0 does not report `is_failing`. Infer it from `detail`, which
-    // that release sets only on failure.
-    service.state == DRAINED && !service.is_failing.unwrap_or(!service.detail.is_empty())
+    service.state == DRAINED && service.is_failing != Some(true)
 }
 
 /// Returns whether systemd has a queued job for an announcer. The job may be waiting for a service
@@ -243,7 +232,7 @@ mod tests {
     #[test]
     fn a_report_is_complete_after_the_delay_also_if_the_clock_was_set_back() {
         let json =
-            r#"{"name":"w1","role":"worker","version":"0.2.0","started":9000,"isStarting":true}"#;
+            r#"{"name":"w1","role":"worker","version":"0.8.0","started":9000,"isStarting":true}"#;
         let mut report: Report = serde_json::from_str(json).expect("a report");
         let at = |seconds| Timestamp::from_second(seconds).expect("a time");
         assert!(is_incomplete(&report, at(11)) && !is_incomplete(&report, at(12)));

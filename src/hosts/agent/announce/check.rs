@@ -13,7 +13,6 @@ use oxetcd_hookfile::schema::probe::{PROBE_VARIABLE, Probe};
 
 use super::health::Reason;
 use super::output::LastLine;
-use crate::compat::probe::parse_probe;
 use crate::health::{HealthFault, HealthTracker, to_health_command};
 use crate::inherit::set_environment;
 use crate::process;
@@ -38,7 +37,7 @@ impl<'a> Check<'a> {
 
         Self {
             command,
-            probe: probe.or_else(|| parse_probe(command)),
+            probe,
             address: env::var("ETCD_HOST_ADDRESS").ok(),
             timeout,
             is_quiet: false,

@@ -16,7 +16,7 @@ use oxetcd_fleet::renewal::{Renewal, RenewalReceipt};
 use super::keyspace::{AnnounceFailure, Entry};
 
 /// The number of renewals that an announcer sends directly after a server has reported that it
-/// cannot batch them. The announcer then tries batching again, in case the server was upgraded.
+/// cannot batch them. The announcer then tries batching again, in case the obstacle is gone.
 const UNSUPPORTED_RENEWALS: u32 = 10;
 
 /// An announcer's state for renewing its key through the local daemon, which batches the renewals

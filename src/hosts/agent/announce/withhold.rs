@@ -22,7 +22,7 @@ use tokio::time::sleep;
 
 use oxetcd_base::util::mutex::lock;
 use oxetcd_client::{Client, LocalDaemon};
-use oxetcd_fleet::report::{Item, digest, to_json};
+use oxetcd_fleet::report::{digest, to_json};
 use oxetcd_system::host::{atomic_file, stderr};
 
 /// The directory for `LeaseFile`s when the daemon runs as the packaged systemd service.
@@ -197,12 +197,6 @@ pub(crate) fn release(client: &Client, hook: &str) {
     if let Some(directory) = find_directory(client) {
         remove_lease(&directory, hook);
     }
-}
-
-/// Returns whether the service's announcer obeys a hook's request to withdraw the service.
-/// Announcers of release 0.3.0 and older do not.
-pub(crate) fn is_supported_by(service: &Item) -> bool {
-    service.announcer.is_some()
 }
 
 /// Returns the directory for `LeaseFile`s, which hooks write to make announcers withdraw services.

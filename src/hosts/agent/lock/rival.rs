@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::{sleep, timeout};
-use tonic::Code;
 
 use oxetcd_base::api::Api;
 use oxetcd_base::proto::{KeyValue, RangeRequest, SortOrder, SortTarget};
@@ -300,9 +299,7 @@ async fn accept_absence(client: &Client, error: v3::Error) -> Result<(), Unread>
             let version = client.send(&Request::page("/version")).await?;
             version.is_oxetcd || is_etcd_3(&version.body)
         }
-        // Treat `FailedPrecondition` as "no v3 keyspace", because members return that code below
-        // cluster version 3.
-        Fault::Refused => error.code() != Some(Code::FailedPrecondition),
+        Fault::Refused => true,
     };
 
     if has_keyspace {

@@ -76,7 +76,7 @@ async fn advance(
     if let Some(daemon) = &daemon {
         // Fetch the host's drains and turns first. The read is linearizable, so if this host is a
         // member, success also shows that it has caught up with the cluster.
-        records = daemon.fetch_records().await?;
+        records = Some(daemon.fetch_records().await?);
         failure = daemon.find_failure().await?;
         services = daemon.read_report().await?.items.services;
     }
@@ -179,9 +179,9 @@ pub(super) async fn give_back(
     session: &impl RebootSession,
     pending: &Pending,
 ) -> Result<(), RebootFailure> {
-    if let Some(daemon) = find_daemon(session, pending)?
-        && let Some(records) = daemon.fetch_records().await?
-    {
+    if let Some(daemon) = find_daemon(session, pending)? {
+        let records = daemon.fetch_records().await?;
+
         // End the drain even if the host is not drained yet, because the request that starts the
         // drain may still be in flight. After `end_drain`, the cluster rejects that older request
         // as outdated.

@@ -228,7 +228,7 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
         let mut statuses = None;
         let mut services = Vec::new();
         if let Some(daemon) = &self.daemon {
-            records = daemon.fetch_records().await?;
+            records = Some(daemon.fetch_records().await?);
             let report = daemon.read_report().await?;
             statuses = is_incomplete(&report, Timestamp::now())
                 .then(|| String::from("the statuses of the services, since etcd has just started"));
@@ -538,19 +538,13 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
 /// `will_ask` is true if the host is about to ask the cluster for permission to reboot. Such
 /// requests wait in a queue.
 fn describe_turn(records: &OwnRecords, items: &Items, will_ask: bool) -> Option<String> {
-    // Do not wait here if the cluster's queue will make the reboot wait anyway. From cluster
-    // version 5 on, turns and reboots share one queue.
-    if records.has_shared_queue && will_ask {
+    // Do not wait here if the queue, which turns and reboots share, will make the reboot wait anyway.
+    if will_ask {
         return None;
     }
 
-    let turn = if records.has_shared_queue {
-        // `will_ask` is false here, so the cluster's queue will not delay the reboot. Wait locally
-        // instead, but only for a turn whose command is running.
-        records.running.first()?
-    } else {
-        records.turns.first()?
-    };
+    // Wait locally instead, but only for a turn whose command is running.
+    let turn = records.running.first()?;
     let reason = format!("the turn of the hook {} on this host", turn.hook);
 
     // Suggest releasing the turn only if the hook is not running, because a running hook ends its turn by itself.
@@ -564,7 +558,7 @@ fn describe_turn(records: &OwnRecords, items: &Items, will_ask: bool) -> Option<
     Some(advise(reason, Some(format_release(turn, &records.host))))
 }
 
-/// Describes why a reboot waits in the queue, and how to end the wait. `blocker` is `None` below cluster version 6.
+/// Describes why a reboot waits in the queue, and how to end the wait.
 pub fn describe_wait(obstacle: &Obstacle, blocker: Option<&ListedBlocker>) -> String {
     match blocker {
         Some(blocker) => blocker.describe(),

@@ -39,12 +39,9 @@ impl Daemon {
         Ok((health["health"] != "true").then(|| reason.to_owned()))
     }
 
-    /// Reads this host's drains and rollout turns linearizably. Returns `None` below cluster version 4.
-    pub(super) async fn fetch_records(&self) -> Result<Option<OwnRecords>, RebootFailure> {
-        match self.client.fetch_own_records().await {
-            Err(error) if error.is_unsupported() => Ok(None),
-            fetched => Ok(Some(fetched?)),
-        }
+    /// Reads this host's drains and rollout turns linearizably.
+    pub(super) async fn fetch_records(&self) -> Result<OwnRecords, RebootFailure> {
+        Ok(self.client.fetch_own_records().await?)
     }
 
     /// Asks the cluster for permission to take this host out of service. If it is granted, the cluster drains the host.
@@ -72,10 +69,7 @@ impl Daemon {
     }
 
     pub(super) async fn leave_queue(&self) -> Result<(), RebootFailure> {
-        match self.client.withdraw_reboot().await {
-            Err(error) if error.is_unsupported() => Ok(()),
-            left => Ok(left?),
-        }
+        Ok(self.client.withdraw_reboot().await?)
     }
 
     /// Ends the drain that was started for a reboot. A drain by an operator stays in effect.

@@ -237,8 +237,8 @@ pub(crate) fn format_handled(ledger: &Ledger) -> String {
 
 fn push_digest(text: &mut String, version: Version) {
     if let Some(digest) = version.digest {
-        // Store the digest in the `key` field, so that older releases can still read the file. They
-        // reject unknown fields, but skip a `key` that has no index.
+        // Store the digest in the `key` field, on a line without an index, because the file's
+        // format has no field for it, and its readers reject unknown fields.
         let line = Line {
             key: Some(format!("{DIGEST}{digest:016x}")),
             ..Line::default()

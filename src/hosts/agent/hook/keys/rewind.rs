@@ -138,20 +138,14 @@ async fn undo_history(
     tree: &mut Tree,
     index: u64,
 ) -> Option<()> {
-    let mut query = HistoryQuery {
+    let query = HistoryQuery {
         key: Some(subject.key.clone()),
         api: Some(subject.api),
         values: true,
+        secrets: true,
         ..HistoryQuery::default()
     };
-    let mut changes = client.fetch_history(&query).await.ok()?.changes;
-
-    // Ask for secret values only if there are any, because members older than 0.4.0 refuse the
-    // `secrets` option.
-    if changes.iter().any(|change| change.is_secret) {
-        query.secrets = true;
-        changes = client.fetch_history(&query).await.ok()?.changes;
-    }
+    let changes = client.fetch_history(&query).await.ok()?.changes;
 
     let later = changes.iter().take_while(|change| change.index > index);
     for diff in later.flat_map(|change| &change.keys) {

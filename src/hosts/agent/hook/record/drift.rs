@@ -216,7 +216,7 @@ pub(crate) fn has_loss_of_turn(plan: &StatePlan, record: &RenderRecord) -> bool 
 impl ForeignChange {
     /// Returns whether a turn of a site's service has left the path different from the rendered one.
     fn is_left_by_turn(&self, plan: &StatePlan) -> bool {
-        // Assume so for an edit that an earlier release has left, so that an upgrade restarts nothing.
+        // Assume so if the state file does not say, so that an upgrade restarts nothing.
         let is_from_turn = self.is_from_turn.unwrap_or(true);
         is_from_turn && !self.is_restored && plan.is_service()
     }

@@ -29,8 +29,7 @@ use crate::hook::output::{self, NEW, WriteError, directory};
 use crate::hook::plan::state::{FilePlan, StatePlan};
 use crate::saved_file;
 
-/// The version of the `NAME.good` file format. A set without directories is still written in format
-/// 1, which release 0.4.0 reads.
+/// The version of the `NAME.good` file format. Format 1 has no directories.
 const FORMAT: u32 = 2;
 
 /// A snapshot of a hook's output files, by path.
@@ -59,7 +58,7 @@ enum SavedPath {
         mode: u32,
         user: u32,
         group: u32,
-        /// The extended attributes. Release 0.2.0 neither writes nor reads this field.
+        /// The extended attributes. A stored set may lack them.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         extended: Option<StoredAttributes>,
     },
@@ -178,8 +177,7 @@ impl FileSet {
             self.files.insert(dest.clone(), entry);
         }
 
-        let has_directories = self.files.values().any(SavedPath::is_directory);
-        self.format = if has_directories { FORMAT } else { 1 };
+        self.format = FORMAT;
         Ok(())
     }
 

@@ -21,8 +21,6 @@ pub(crate) type Contents = BTreeMap<PathBuf, String>;
 ///
 /// A change that has succeeded on this host can still fail on another, so `earlier` keeps the older
 /// files for that case.
-///
-/// Releases older than 0.4.0 ignore this data, and drop it when they save.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Lineage {
     /// Digests of the key values that produced the last good files, newest first. There can be

@@ -52,7 +52,6 @@ pub(crate) fn lock(path: &Path) -> Result<FileLock, TryLockError> {
         let locked = file.try_lock();
 
         // Replace a lock file that other users can open, because they could block the hook.
-        // Releases up to 0.3.0 created such files.
         let is_exposed = metadata.mode() & 0o077 != 0 && !has_replaced;
         let must_replace = is_exposed && (locked.is_ok() || is_held_by_reader(&metadata));
 

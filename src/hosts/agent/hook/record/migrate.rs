@@ -7,15 +7,14 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use oxetcd_base::access::site_layout::{UNIT_DIRECTORY, announcer_unit};
+use oxetcd_base::access::site_layout::UNIT_DIRECTORY;
 use oxetcd_hookfile::schema::announcer::HostLocation;
 use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_hookfile::site::find_announcer;
 
 use super::state_file::RenderRecord;
-use crate::hook::output::directory::resolve;
 
 /// The directory of the adapted copy that release 0.6.0 makes. systemd prefers it to the unit itself.
 const COPY_DIRECTORY: &str = "/etc/systemd/system.control";
@@ -67,20 +66,6 @@ pub(super) fn add_announcer_item(files: &mut Vec<String>, hook: &Hook) {
         let item = format!("{} [420, 4294967295, 4294967295]", path.display());
         files.insert(hook.templates.len().min(files.len()), item);
     }
-}
-
-/// Lists the announcer in the `stored` form of `NAME.paths`. After a downgrade, the host would
-/// otherwise refuse to replace that unit, and never remove it. It ignores the entry of a missing unit.
-pub(super) fn add_announcer_path(stored: &mut Value, site: &str, service: &str) {
-    let path = format!("{UNIT_DIRECTORY}/{}", announcer_unit(site, service));
-    stored["paths"][&path] = json!({
-        "state": "named",
-        "resolved": resolve(Path::new(&path)),
-        "created": 0,
-        "named_at_ms": 0,
-        "is_directory": false,
-        "changes_kind": false,
-    });
 }
 
 /// Takes the announcer out of the `paths` that a service's `file` lists.

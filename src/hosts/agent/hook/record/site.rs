@@ -88,7 +88,7 @@ pub(crate) struct AnnouncerUnit {
     pub(crate) name: String,
     /// The digest of its settings. It is empty while a turn must start the announcer.
     pub(crate) digest: String,
-    /// The host as it is announced. Releases before 0.7.0 omit it.
+    /// The host as it is announced. A stored record may lack it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) host: Option<HostLocation>,
 }

@@ -66,21 +66,20 @@ pub(crate) struct RenderRecord {
     /// it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) progress: Option<Progress>,
-    /// The services that the host announced before the pending change. Release 0.2.0 ignores this field.
+    /// The services that the host announced before the pending change.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) services: Vec<LocalService>,
-    /// The keys that the pending change has withdrawn. Releases before 0.7.0 ignore this field.
+    /// The keys that the pending change has withdrawn.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) withdrawn: BTreeSet<String>,
     /// A digest of the files and settings of a change that was interrupted after the hook's command
-    /// had succeeded. It lets the change resume without running the command again. Release 0.2.0
-    /// ignores this field.
+    /// had succeeded. It lets the change resume without running the command again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) holding: Option<String>,
-    /// The last external change to each output file. Release 0.3.0 ignores this field.
+    /// The last external change to each output file.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) drift: BTreeMap<PathBuf, ForeignChange>,
-    /// The settings that have passed on this host. Older releases ignore the fields that they lack.
+    /// The settings that have passed on this host.
     #[serde(flatten)]
     pub(crate) evidence: HookEvidence,
     #[serde(skip_serializing_if = "Preparation::is_empty")]
@@ -89,8 +88,7 @@ pub(crate) struct RenderRecord {
     /// write error may then be that command's own.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_unsynced_command: bool,
-    /// The hook definition that last succeeded, if the hook is defined in a key. Releases older
-    /// than 0.4.0 ignore this field.
+    /// The hook definition that last succeeded, if the hook is defined in a key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) hook: Option<KeySource>,
     #[serde(skip_serializing_if = "SiteRecord::is_empty")]
@@ -108,7 +106,7 @@ pub(crate) struct ForeignChange {
     /// The Unix time of the change, in seconds.
     pub(crate) time: u64,
     pub(crate) is_restored: bool,
-    /// Whether the path already differed at the end of its own turn. Releases before 0.7.0 omit it.
+    /// Whether the path already differed at the end of its own turn. A stored record may lack it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) is_from_turn: Option<bool>,
     /// The units of a site's service that have kept running since the path was restored, and so may

@@ -20,13 +20,13 @@ use serde::{Deserialize, Serialize};
 use oxetcd_system::host::atomic_file::{MODE_BITS, Owner, remove_if_exists, sync_directory_of};
 
 use crate::hook::output::{
-    self, KEPT, NEW, NewFile, Operation, Signature, WriteError, directory, fault_point,
+    self, KEPT, NEW, NewFile, Signature, WriteError, directory, fault_point,
 };
 use crate::hook::plan::state::StatePlan;
 use crate::saved_file;
 
 /// The format version of `NAME.unchecked`, the journal that lists the files to restore after a
-/// crash. A journal without directories is still written in format 1, which release 0.4.0 reads.
+/// crash. Format 1 has no directories.
 const FORMAT: u32 = 2;
 
 /// A guard for new files that are installed provisionally, so that the hook's `check` can test them
@@ -79,11 +79,8 @@ impl UncheckedFiles {
 
         sync_directories(new)?;
 
-        let has_directories = new
-            .iter()
-            .any(|file| file.was_directory || matches!(file.operation, Operation::PutDirectory));
         let journal = Journal {
-            format: if has_directories { FORMAT } else { 1 },
+            format: FORMAT,
             files,
         };
         fault_point()

@@ -56,8 +56,7 @@ pub type Statuses = BTreeMap<String, HookStatus>;
 pub struct HookStatus {
     /// The watched key, formatted for display.
     pub key: String,
-    /// The directory that contains the hook's file. `None` in a status from a release older than
-    /// 0.4.0.
+    /// The directory that contains the hook's file. A stored status may lack it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub directory: Option<PathBuf>,
     /// The key that holds the hook's definition, formatted for display. `None` for a hook defined in a local file.
@@ -82,8 +81,7 @@ pub struct HookStatus {
     /// are published in the host's report.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub inputs: Option<TemplateInputs>,
-    /// The Unix time, in seconds, at which the hook was started or reloaded. `None` in a status
-    /// written by an older release.
+    /// The Unix time, in seconds, at which the hook was started or reloaded. A stored status may lack it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub started_at: Option<u64>,
     /// The index up to which the hook has handled changes, or `None` until the hook first reaches
@@ -163,7 +161,6 @@ pub struct HookStatus {
     /// The PID of the process that runs the hook, and its start time in clock ticks since boot.
     pub process: Option<(u32, u64)>,
     /// Whether the hook's process is expected to be running. If so, a missing process is a fault.
-    /// Older releases do not write this field.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub should_run: bool,
     /// Whether this process holds the lock of the hook's state file, and so owns the status file.

@@ -21,7 +21,7 @@ use super::process::TurnProcess;
 use super::runner::CommandRunner;
 use super::verify::verify;
 use super::{Applier, ApplyError};
-use crate::announce::withhold::{Selection, is_supported_by};
+use crate::announce::withhold::Selection;
 use crate::health::HealthTracker;
 use crate::hook::output::is_in_place;
 use crate::hook::plan::state::StatePlan;
@@ -59,7 +59,7 @@ pub(crate) struct TrialTerms {
     /// files with a different digest arrive, the turn can stop waiting for `verify`.
     pub(crate) renderings: Option<(watch::Receiver<Option<Prepared>>, String)>,
     /// The information that the cluster sent when it granted the turn, such as which services may
-    /// be withdrawn. Empty below cluster version 6.
+    /// be withdrawn.
     pub(crate) granted: TurnTerms,
     /// Whether a rollback skips `verify`, because `verify` is known to fail even with the last good
     /// files.
@@ -405,8 +405,7 @@ impl Applier {
         let services = self.record.services.iter().map(|service| AffectedService {
             key: service.name.clone(),
             is_replaceable: service.is_among(&terms.granted.replaceable),
-            can_withdraw: service.select(announcers).all(is_supported_by)
-                && !withdrawn.contains(&service.name),
+            can_withdraw: !withdrawn.contains(&service.name),
         });
 
         let hook = &self.plan.hook;

@@ -146,8 +146,8 @@ impl RenderRecord {
     /// last succeeded, because a new backup would overwrite the last working version.
     fn select_backups(&mut self, plan: &StatePlan, new: &mut [NewFile]) {
         if self.is_command_pending && self.working.is_empty() {
-            // `working` holds each file's digest from before the pending change. Older
-            // releases kept those digests in `files` instead, so copy them from there.
+            // `working` holds each file's digest from before the pending change. If the
+            // record lacks them, `files` has the best that is known.
             for FilePlan { dest, .. } in &plan.files {
                 let before = self.files.get(dest).cloned();
                 let before = before.unwrap_or_else(|| String::from("unknown"));

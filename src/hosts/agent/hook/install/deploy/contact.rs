@@ -123,7 +123,7 @@ async fn wait_for_verdict(
 }
 
 /// Records the paths that work before a change of a site's service. There are none if the local
-/// daemon is down, or older than 0.7.0.
+/// daemon is down.
 pub(crate) async fn note_baseline(applier: &mut Applier) {
     if applier.plan.hook.site.is_none() {
         return;

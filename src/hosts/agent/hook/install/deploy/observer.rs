@@ -251,22 +251,7 @@ impl UnitHistory {
 
 /// Queries systemd for the unit that runs `service`.
 async fn query_unit(service: &LocalService, announcers: &[Item]) -> Option<UnitState> {
-    if let Some(unit) = service.find_unit(announcers) {
-        return UnitState::query(unit).await;
-    }
-
-    // Announcers of release 0.3.0 or older do not report their service's unit. Guess it from the
-    // key: `/services/web/...` suggests the unit `web`.
-    service
-        .select(announcers)
-        .find(|item| item.announcer.is_none())?;
-    let (name, _) = service.key.strip_prefix("/services/")?.split_once('/')?;
-    // Trust the guess only if the packaged announcer for that unit is running.
-    let announcer = UnitState::query(&format!("etcd-announce@{name}")).await?;
-    if !announcer.is_active() {
-        return None;
-    }
-    UnitState::query(name).await
+    UnitState::query(service.find_unit(announcers)?).await
 }
 
 fn find_status(service: &LocalService, announcers: &[Item]) -> ServiceStatus {

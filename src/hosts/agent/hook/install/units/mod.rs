@@ -6,7 +6,7 @@
 //! - `unit_states` reads whether units are running.
 //!
 //! A site's stored hook also has a `command` that enables and restarts the units. It runs only on a host
-//! of release 0.5.0, or without systemd.
+//! without systemd.
 
 pub(crate) mod owned_units;
 pub(crate) mod plan;

@@ -94,7 +94,7 @@ struct OwnedPath {
     is_adopted: bool,
     /// The Unix time at which the hook began to name the path. Of several hooks, the latest owns it.
     named_at_ms: u64,
-    /// The store index for which the hook began to name the path. Releases before 0.6.0 lack it.
+    /// The store index for which the hook began to name the path. A stored record may lack it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     named_for: Option<u64>,
     is_directory: bool,
@@ -209,11 +209,7 @@ impl OwnedPaths {
 
     fn save(&self, plan: &StatePlan) -> io::Result<()> {
         fault_point()?;
-        let mut stored = serde_json::to_value(self)?;
-        if let (Some(site), true) = (plan.hook.site_name(), self.is_of_site) {
-            migrate::add_announcer_path(&mut stored, site, &plan.name);
-        }
-        saved_file::write(&plan.state.with_extension(EXTENSION), &stored)
+        saved_file::write(&plan.state.with_extension(EXTENSION), self)
     }
 
     /// Returns the paths that a change or a rollback may write: the hook's destinations, the content
@@ -319,7 +315,7 @@ impl OwnedPaths {
             self.unrestored.remove(dest);
             let earlier = self.paths.remove(dest);
 
-            // Consult the state file too, because earlier releases have not recorded adoptions.
+            // Consult the state file too, because a stored record may lack an adoption.
             let was_created = earlier.as_ref().is_some_and(|path| path.created.is_some());
             let was_adopted = earlier
                 .as_ref()

@@ -43,19 +43,12 @@ pub(super) async fn check_instances(
         Err(error) => error,
     };
 
-    // Members of release 0.4.0 lack the endpoint. A deleted key leaves all of its hosts anyway.
-    if error.is_unsupported() && site.is_none() && retirement.deleted_key.is_some() {
-        return Ok(());
-    }
-
     let is_refused = error.fault() != Fault::Unavailable;
     if is_refused && site.is_none() && !announces(client, services).await {
         return Ok(());
     }
     Err(Blocker::Fleet(OrderWait {
-        reason: format!(
-            "no member of release 0.5.0 or later confirms that its services can be spared: {error}"
-        ),
+        reason: format!("no member confirms that its services can be spared: {error}"),
         is_stuck: is_refused,
         ..OrderWait::default()
     }))

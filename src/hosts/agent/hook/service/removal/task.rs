@@ -393,7 +393,7 @@ impl RemovalTask {
                 Some(wait) => Err(Blocker::Fleet(wait).into()),
                 None => Ok(()),
             },
-            // Members of release 0.4.0 know no order, and a host without a name cannot ask for it.
+            // A host without a name cannot ask for the order.
             Err(error) if error.is_final() => {
                 let text = format!(
                     "warning: the retirement does not wait for the hooks of other hosts, because the cluster cannot order them: {error}"

@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 use oxetcd_fleet::report::{Item, NOT_RUNNING};
 
 use super::{Retirement, list_services};
-use crate::announce::withhold::{Selection, is_supported_by};
+use crate::announce::withhold::Selection;
 use crate::hook::install::deploy::ApplyError;
 use crate::services::{is_named, may_be_announced, read_complete_report};
 
@@ -62,7 +62,7 @@ impl Retirement {
 
 fn can_withdraw(announcer: &Item, names: &[String]) -> bool {
     let is_selected = names.iter().any(|name| is_named(announcer, name));
-    announcer.state != NOT_RUNNING && is_supported_by(announcer) && is_selected
+    announcer.state != NOT_RUNNING && is_selected
 }
 
 /// Returns why it is useless to keep waiting for an unfinished withdrawal.

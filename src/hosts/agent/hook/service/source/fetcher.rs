@@ -19,8 +19,8 @@ use crate::hook::keys::feed::Relisting;
 use crate::hook::keys::prefix_watch::PrefixWatch;
 
 /// The retry delays after a failed read of the hook definitions. A read can fail because a
-/// permission is missing, or the cluster version is too low. No watch event signals that either has
-/// been fixed, so polling is needed.
+/// permission is missing. No watch event signals that it has been granted,
+/// so polling is needed.
 const RETRIES: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(10));
 
 pub(super) struct Snapshot {

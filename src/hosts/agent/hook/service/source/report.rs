@@ -17,7 +17,7 @@ impl KeyHooks {
     /// `is_settled` means that the running hooks match the loaded definitions.
     pub(in crate::hook) fn report(&self, notify: &Notify, is_settled: bool, remains: &Remains) {
         // Do not publish if a local hook is itself named `hooks-from`, because that would overwrite
-        // the hook's status. Older releases allowed that name.
+        // the hook's status.
         if HookDirectory::has_file(&self.directory, SOURCE_NAME) {
             if let Some(error) = &self.opt_in_error {
                 notify.log(None, error);

@@ -60,7 +60,7 @@ impl TurnContext {
             return;
         }
 
-        // Below cluster version 5, a hook never receives a status to watch.
+        // A hook has no status to watch until the cluster has responded to one of its steps.
         let (Some(Registration { group, .. }), Some(known)) =
             (&self.registration, deployer.machine().queue_status())
         else {
@@ -128,7 +128,7 @@ async fn watch_turn(client: &Client, group: &Group, known: &QueueStatus) -> Wake
 /// Awaits one long poll for a status other than `known`.
 ///
 /// If the member ends the poll without a change, returns `Wakeup::Due`, so that an idle hook
-/// reports again that it is up to date. Members older than 0.4.0 end the poll after 30 s.
+/// reports again that it is up to date.
 async fn await_poll<E>(
     poll: impl Future<Output = Result<QueueStatus, E>>,
     limit: Duration,

@@ -190,8 +190,8 @@ impl Executor {
                     Box::pin(survey_between_trials(&mut self.deployer, &mut self.applier)).await;
                 }
                 Task::ProbeService => {
-                    let probe = Box::pin(probe_liveness(&mut self.applier, &self.deployer)).await;
-                    self.deployer.probed(probe, Instant::now());
+                    let probe = Box::pin(probe_liveness(&mut self.applier)).await;
+                    self.deployer.probed(Some(probe), Instant::now());
                 }
 
                 Task::CompareFiles => self

@@ -40,7 +40,6 @@ impl Executor {
                     status.halted = Some(self.turn.explain_wait(halt))
                 }
                 Status::Waiting(obstacle) => {
-                    // Clusters below version 6 send no explanation.
                     blocker = self.deployer.machine().blocker();
                     status.queued = Some(match blocker {
                         Some(blocker) => blocker.describe(),

@@ -11,9 +11,7 @@ use tokio::time::timeout;
 use oxetcd_client::report::read_own_report;
 use oxetcd_client::{Client, Fault};
 use oxetcd_fleet::report::StepFailure;
-use oxetcd_fleet::rollout::{
-    AtOnce, HookFacts, Obstacle, QueuePlace, Request, Response, RolloutStep, Verdict,
-};
+use oxetcd_fleet::rollout::{AtOnce, HookFacts, Obstacle, QueuePlace, Request, RolloutStep};
 use oxetcd_hookfile::schema::site::SiteSettings;
 use oxetcd_rollout::host::deployer::{Deployer, ServiceProbe, Trial};
 
@@ -41,9 +39,6 @@ static REQUEST_SLOTS: Semaphore = Semaphore::const_new(8);
 /// The slots for the requests of hooks that the cluster has told to wait. They are separate, so that
 /// these hooks do not delay the hook that they are waiting for.
 static WAITER_SLOTS: Semaphore = Semaphore::const_new(4);
-
-const MINIMUM_IGNORED: &str =
-    "the cluster ignores `min-healthy`; upgrade all members, and run etcdctl cluster-version raise";
 
 /// A hook's in-memory state for taking part in its rollout.
 pub(super) struct TurnContext {
@@ -244,42 +239,10 @@ impl TurnContext {
             None => Err(String::from("the hook has no `rollout`")),
         };
 
-        if let Ok(response) = &response {
-            self.check_minimum(applier, request, response);
-        } else {
+        if response.is_err() {
             client.reload_credentials();
         }
         deployer.responded(response, Instant::now());
-    }
-
-    /// Warns of a `min-healthy` that the cluster has not recorded. No `apply` checks a local hook.
-    fn check_minimum(&self, applier: &Applier, request: &Request, response: &Response) {
-        let has_minimum = request
-            .hook
-            .as_ref()
-            .is_some_and(|facts| facts.min_healthy.is_some());
-        let is_registered = request.step.view().is_some() && response.verdict != Verdict::Outdated;
-        if !has_minimum || !is_registered {
-            return;
-        }
-
-        let is_ignored = response
-            .queue_status
-            .as_ref()
-            .is_none_or(|status| !status.has_minimum);
-        let was_ignored = self.notify.update(&applier.plan.name, |status| {
-            let warnings = &mut status.setting_warnings;
-            let was_ignored = warnings.iter().any(|warning| warning == MINIMUM_IGNORED);
-            warnings.retain(|warning| warning != MINIMUM_IGNORED);
-            if is_ignored {
-                warnings.push(MINIMUM_IGNORED.to_owned());
-            }
-            was_ignored
-        });
-
-        if is_ignored && !was_ignored {
-            applier.log(&format!("warning: {MINIMUM_IGNORED}"));
-        }
     }
 
     /// Renders the last key values that rolled out successfully, if the hook can apply them.
@@ -333,19 +296,8 @@ impl TurnContext {
     }
 }
 
-/// Checks whether the hook's service is running. Returns `None` below cluster version 5, which
-/// has no shared queue.
-pub(super) async fn probe_liveness(
-    applier: &mut Applier,
-    deployer: &Deployer,
-) -> Option<ServiceProbe> {
-    if deployer.machine().queue_status().is_none() {
-        let records = timeout(REQUEST_TIMEOUT, applier.client.fetch_own_records()).await;
-        if matches!(records, Ok(Ok(records)) if !records.has_shared_queue) {
-            return None;
-        }
-    }
-
+/// Checks whether the hook's service is running.
+pub(super) async fn probe_liveness(applier: &mut Applier) -> ServiceProbe {
     let mut passes = applier.probe_service().await;
     let is_site_repair = applier.plan.is_service() && !applier.record.has_never_passed();
     if is_site_repair && passes == Some(false) {
@@ -355,10 +307,10 @@ pub(super) async fn probe_liveness(
     let names = applier.plan.list_affected_services();
     let asking = announces_any(&applier.client, names.as_deref());
     let is_announced = passes != Some(true) && asking.await.unwrap_or(false);
-    Some(ServiceProbe {
+    ServiceProbe {
         passes,
         is_announced,
-    })
+    }
 }
 
 /// Returns whether the service sets no `at-once`, is new on this host, and interrupts no unit here.

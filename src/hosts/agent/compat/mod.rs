@@ -1,3 +1,0 @@
-//! Converts what older releases have written.
-
-pub(crate) mod probe;

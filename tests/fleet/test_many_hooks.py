@@ -33,7 +33,7 @@ def commit(group, last_vars):
 
 
 def push_status(site, daemon, **items):
-    """Add statuses to the report of a host, as the hook service of release 0.4.0 sends them."""
+    """Add statuses to the report of a host."""
     assert request(daemon.as_root(), "PUT", "/v2/local/status", {"source": "old", "ttl": 600} | items)[0] < 300
 
     def has_arrived():

@@ -46,7 +46,7 @@ def test_a_split_hook_keeps_its_files_and_a_removed_one_only_the_older_ones(prog
     done = group.attempt("apply", commit(group), "--wait")
     assert done.returncode == 0, done
     assert [files for _, _, files in group.read_steps()[1:]] == ["cert.conf older.conf", "older.conf"]
-    assert f"removes {group.shared}/site.conf, except what predates the hook or release 0.5.0" in done.stdout
+    assert f"removes {group.shared}/site.conf, except what the hook is not known to have created" in done.stdout
 
     warning = f"the removed hook tls has left {group.shared}/older.conf;"
     assert warning in done.stderr

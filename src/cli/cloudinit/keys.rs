@@ -48,7 +48,7 @@ pub(crate) const COREOS: &[Key] = &[
         be lists."),
     key("etcd2", Shape::Etcd2Options, "Options of etcd 2, in place of the section etcd."),
     key("etcd_roles", Shape::Any, "First roles of a cluster with managed TLS, each with the lists read and write."),
-    key("exec_watch", Shape::Hooks, "Another name of hooks, and the only one that releases before 0.7.0 read."),
+    key("exec_watch", Shape::Hooks, "Another name of hooks."),
     key("flannel", Shape::Any, "Options of flanneld.service, if the host has it."),
     key("fleet", Shape::Any, "Options of fleet.service, if the host has it."),
     key("hooks", Shape::Hooks, "Hooks, each with a name and the settings of a hook's file. A name in services can be the unit of \

@@ -34,8 +34,8 @@ pub(crate) enum Origin {
 pub(crate) struct Origins {
     pub(crate) current: Origin,
     recorded: BTreeMap<String, Option<String>>,
-    /// The items that the kept document names, or `None` if any item may be among them. It decides for the items of
-    /// 0.7.0, which recorded no origins.
+    /// The items that the kept document names, or `None` if any item may be among them. It decides for the items
+    /// without a recorded origin.
     named_at_boot: Option<BTreeSet<Item>>,
 }
 

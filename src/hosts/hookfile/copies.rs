@@ -43,7 +43,7 @@ pub enum CopyError {
     #[error("with {0}, the hook exceeds the limit of {limit} MiB of copies; fetch large files with `prepare`", limit = BYTES_MAX >> 20)]
     TooManyBytes(String),
     #[error(
-        "the member does not send the exact bytes of {0}; upgrade all members to 0.5.0, or use `api: v3`"
+        "the member does not send the exact bytes of {0}; use `api: v3`, or a cluster of oxetcd"
     )]
     Ambiguous(String),
 }

@@ -12,7 +12,8 @@ use oxetcd_client::{Client, Fault, RecordError};
 use super::source::{Tag, list_tags};
 use super::text::invalid;
 
-const NO_ADDRESS: &str = "host.address is not known: the etcd of this host is older than 0.3.0, or has no route to a member";
+const NO_ADDRESS: &str =
+    "host.address is not known: the etcd of this host has no route to a member";
 
 /// The host's name and address as the local daemon last reported them. Clones share the same data.
 #[derive(Clone, Debug, Default)]

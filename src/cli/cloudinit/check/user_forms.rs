@@ -1,6 +1,6 @@
 //! Leaves out the parts of `users` that are in one of cloud-init's forms, and that cannot be applied.
 //!
-//! Releases before 0.8.0 ignored those forms with a warning, so a mistake in one must not reject the document.
+//! A mistake in such a form must not reject the document, because a host may have to boot from it.
 
 use oxetcd_base::yaml::report::{Finding, Report, Severity};
 

@@ -49,7 +49,7 @@ pub(super) fn parse_site(entry: &Entry<'_>, report: &mut Report) -> Option<Strin
     match entry.value.scalar() {
         Some(name) if is_valid_name(name) => Some(name.to_owned()),
         Some(_) | None => {
-            // Only warn, because 0.4.0 accepted any value. An apply names each host that has not joined.
+            // Only warn, so that a kept document with any value still boots. An apply names each host that has not joined.
             report.warning(
                 entry.position,
                 "coreos.site must be the `name` of one site, such as production; ignored",

@@ -53,7 +53,7 @@ pub struct Document {
     /// The local accounts to create or update, from the top-level `users` list. They are not
     /// validated yet.
     pub users: Vec<User>,
-    /// For each of `users`, what releases before 0.8.0 have read of it.
+    /// For each of `users`, the user without the values in cloud-init's forms.
     pub(super) basic_users: Vec<Option<User>>,
     /// The files to write, in document order.
     pub write_files: Vec<FileEntry>,
@@ -372,7 +372,7 @@ impl Document {
                 let message = format!("{name} belongs at the top level, not below coreos; ignored");
                 report.warning(entry.position, message);
             }
-            // Only warn of a word that resembles a newer section, because earlier releases accepted such a document.
+            // Only warn of a word that resembles one of these sections, so that a kept document with it still boots.
             name if nearest(name, ["hooks", "site"]).is_some() => {
                 entry.report_unknown("coreos", &list_names(COREOS), report);
             }

@@ -47,7 +47,7 @@ pub struct User {
     pub shell: Option<String>,
 }
 
-/// A user, and what releases before 0.8.0 have read of it.
+/// A user, and the form to which a mistake in it falls back.
 pub(super) struct ParsedUser {
     pub(super) user: User,
     /// The user without the values in cloud-init's forms, or `None` if the whole item has such a form.
@@ -188,7 +188,7 @@ fn parse_named(entry: &Entry<'_>, report: &mut Report) -> Option<User> {
     })
 }
 
-/// Parses settings that earlier releases ignored, so that an error only leaves their user out.
+/// Parses settings in one of cloud-init's forms, so that an error only leaves their user out.
 fn parse_tolerantly(settings: &Node, report: &mut Report) -> Option<User> {
     let mut findings = Report::default();
     let user = parse(settings, &mut findings);
@@ -286,7 +286,7 @@ fn parse(node: &Node, report: &mut Report) -> Option<User> {
     Some(user)
 }
 
-/// Leaves out the groups that useradd(8) would refuse. Earlier releases ignored a text of groups, so a mistake in it
+/// Leaves out the groups that useradd(8) would refuse. A mistake in a text of groups
 /// must not reject the document.
 fn drop_unusable_groups(user: &mut User, report: &mut Report) {
     let creates_group = !user.no_user_group && user.primary_group.is_none();

@@ -60,8 +60,8 @@ impl Plan {
                 record.insert(path.clone(), new.to_owned());
             }
 
-            // The content that an earlier run recorded for this file. Releases older than 0.3.0
-            // recorded nothing for `write_files` entries.
+            // The content that an earlier run recorded for this file. A stored record may lack
+            // the entries of `write_files`.
             let written = generated.get(&path).copied().or(earlier.get(&path));
             let existing = read_file(&path);
             match existing.as_deref().map(strip_header) {

@@ -27,7 +27,6 @@ struct DiffFlags {
     render: bool,
     #[arg(
         long,
-        alias = "dir",
         value_name = "DIRECTORY",
         value_hint = ValueHint::DirPath,
         default_value = DIRECTORY,

@@ -184,8 +184,8 @@ impl Checker<'_> {
                 }
                 self.warn_of_removed_template(&used);
 
-                // Reports lack the settings of hosts before release 0.4.0, and of hosts that went
-                // down before the members last restarted.
+                // Reports lack the settings of hosts that went down before
+                // the members last restarted.
                 if !reported_templates.contains(&used.key)
                     && let Some(guess) = guess_hook(&used, self.proposal.wanted)
                     && self.is_affected(&guess.inputs)

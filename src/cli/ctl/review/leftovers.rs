@@ -20,7 +20,7 @@ impl DroppedPaths {
 
         let paths = describe_paths(&self.paths);
         Some(if self.are_pruned {
-            format!("removes {paths}, except what predates the hook or release 0.5.0")
+            format!("removes {paths}, except what the hook is not known to have created")
         } else {
             format!("leaves {paths} on its hosts, because it has no `prune: true`")
         })

@@ -132,7 +132,7 @@ impl Checker<'_> {
 
             for host in groups.into_iter().flat_map(|group| group.hosts) {
                 let Some(lacking) = host.denied else {
-                    let text = "the rights of hosts were not checked, which needs credentials and members of release 0.5.0";
+                    let text = "the rights of hosts were not checked, which needs credentials";
                     self.add(Finding::new(Severity::Note, text.to_owned()));
                     return denied;
                 };

@@ -104,9 +104,7 @@ impl Checker<'_> {
         let Ok(page) = Box::pin(self.client.fetch_history(&query)).await else {
             return;
         };
-        // A member before 0.5.0 only says whether a change is secret.
-        let has_secret_change = page.changes.iter().any(|change| change.is_secret);
-        if !page.is_secret.unwrap_or(has_secret_change) {
+        if page.is_secret != Some(true) {
             keys.retain(|key| page.secret_below.iter().any(|mark| is_within(key, mark)));
         }
     }

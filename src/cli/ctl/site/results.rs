@@ -84,8 +84,8 @@ pub(super) fn list_secret_lines(site: &str, comparison: &Comparison) -> Secrets 
     secrets
 }
 
-/// Masks secrets in the lines of `message` that quote a failed command. A host before 0.6.0 masks none,
-/// and the members forget a new secret when its change is undone.
+/// Masks secrets in the lines of `message` that quote a failed command, because
+/// the members forget a new secret when its change is undone.
 pub(super) fn mask_output(message: &str, secrets: &Secrets) -> String {
     let mut lines = Vec::from_iter(message.lines().map(str::to_owned));
     for line in lines

@@ -45,7 +45,7 @@ pub struct PrimaryProbe {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StatusRule {
-    /// The first status is below 400. The request is that of release 0.6.0, with the port in `Host`
+    /// The first status is below 400. The request has the port in `Host`
     /// even if it is 80, because another response could withdraw an instance at an upgrade.
     #[default]
     FirstResponse,
@@ -130,7 +130,7 @@ impl Probe {
         probe
     }
 
-    /// Returns the equivalent call of `etcdctl site probe`, which hosts of release 0.6.0 run.
+    /// Returns the equivalent call of `etcdctl site probe`, which stored hooks and installed units name.
     pub fn to_words(&self) -> Vec<String> {
         let mut words = Vec::from(["etcdctl", "site", "probe"].map(String::from));
         let mut add = |more: &[&str]| words.extend(more.iter().copied().map(String::from));

@@ -31,7 +31,7 @@ pub struct StoredHook {
     pub source: KeySource,
     /// The ID of the cluster in which the hook was last seen.
     pub cluster: String,
-    /// The index of the key's last write, or 0 if release 0.4.0 has saved the hook.
+    /// The index of the key's last write, or 0 if the stored file lacks it.
     #[serde(default)]
     pub modified: u64,
 }

@@ -319,7 +319,7 @@ fn the_digest_text_of_a_template_is_that_of_0_3_0_unless_a_later_key_is_used() {
     let released = "templates: [Template { text: Inline(\"x\"), dest: \"/f\", mode: None, owner: None, check: None, \
         check_dir: None, creates_dirs: false }], once: false, wait: Wait { min: 1s, max: 10s }, warnings: [] }";
 
-    // A warning that 0.3.0 lacks must not change the text either.
+    // A newer warning must not change the text either.
     assert!(describe(&format!("{TEMPLATE_HOOK}command: cat {{{{path}}}}")).ends_with(released));
 
     for line in ["vars: /a/v", "strict: true", "check: [x]", "drift: report"] {

@@ -117,7 +117,7 @@ impl<'a> HostFile<'a> {
         line: usize,
         message: impl Into<String>,
     ) -> Problem<'a> {
-        // Refuse only what is certain to fail, because release 0.5.0 accepts every file that is not UTF-8.
+        // Refuse only what is certain to fail, because a check can only guess at a file that is not UTF-8.
         let check = if !self.is_utf8 && GUESSES.contains(&check) {
             Check::NonUtf8File
         } else {

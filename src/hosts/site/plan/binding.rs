@@ -68,8 +68,7 @@ pub(super) fn check_hosts(input: &PlanInput<'_>, bound: &Assignments) -> Vec<Dia
             )
         };
         let message = format!(
-            "the host {name} has not joined the site {site}; {remedy}, upgrade it if it is older than 0.5.0, \
-             or pass --allow-missing {name}"
+            "the host {name} has not joined the site {site}; {remedy}, or pass --allow-missing {name}"
         );
         errors.push(
             compiled

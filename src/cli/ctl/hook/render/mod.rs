@@ -57,7 +57,6 @@ struct RenderFlags {
     address: Option<String>,
     #[arg(
         long,
-        alias = "dir",
         value_name = "DIRECTORY",
         value_hint = ValueHint::DirPath,
         help = "Directory of the hooks (default without --hooks-from: hooks.d beside FILE, or else /etc/etcd/hooks.d)."

@@ -31,7 +31,6 @@ pub(super) fn find_refusal(
     } else if is_forced {
         return None;
     } else if header.hosts.contains(earlier) || host.has_services {
-        // Look at the services here too, because the installed etcd-cloudinit may be of a release that does not.
         format!(
             "To rename it, first take {earlier} out of its groups, and apply; \
              --host {name} --change-site renames it at once, which removes the services of {earlier}"

@@ -1,6 +1,6 @@
 //! The exact bytes of v2 values.
 //!
-//! Events, and the listings of members before 0.5.0, have U+FFFD for each byte that is not UTF-8. A
+//! Events, and the listings of etcd, have U+FFFD for each byte that is not UTF-8. A
 //! value with that character is therefore *ambiguous* until a listing has supplied its bytes.
 
 use std::sync::{Arc, OnceLock};
@@ -47,7 +47,7 @@ impl Tree {
     }
 
     /// Returns a state that differs whenever a byte does. Only hooks with copies use it, because
-    /// other hooks must agree on [`Tree::to_state`] with hosts before 0.5.0.
+    /// other hooks must agree on [`Tree::to_state`] with the states that rollouts have stored.
     pub fn to_exact_state(&self) -> String {
         let Some(binaries) = self.digest_binaries() else {
             return self.to_state();

@@ -523,7 +523,7 @@ impl Tree {
         let omitted = omitted.flat_map(|(key, value)| [b"file".as_slice(), key, value]);
         let parts = nodes.into_iter().flat_map(|node| {
             let kind = if node.has_value() { "file" } else { "dir" };
-            // Prefer the text, because hosts before 0.5.0 know nothing else of a v2 value.
+            // Prefer the text, because an event tells nothing else of a v2 value.
             let text = node.value.as_deref().map(str::as_bytes);
             [
                 kind.as_bytes(),

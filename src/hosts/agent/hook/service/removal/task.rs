@@ -1,7 +1,7 @@
 //! The task that finishes the removal of one hook, and retries after a failure.
 //!
 //! The hook stays in the host's report meanwhile, as a hook that is applying the removal. The
-//! outcome of the change therefore waits for it, even under a leader of release 0.4.0.
+//! outcome of the change therefore waits for it.
 
 use std::cell::RefCell;
 use std::path::PathBuf;

@@ -149,30 +149,6 @@ fn a_user_without_v3_rights_is_told_what_is_missing() {
     at(member, "--user root:pw v3 get /a", 0, "/a\n1\n");
 }
 
-#[test]
-fn a_cluster_version_without_v3_takes_no_part_of_the_file() {
-    let mut cluster = Cluster::prepare(1, &[]);
-    let backup = FIXTURE.replace("exports/keys-2.json", "cluster-version-2/backup.snap");
-    succeed(
-        &cluster,
-        &format!("ctl snapshot restore {backup} --data-dir m0.etcd --name m0"),
-    );
-    cluster.members[0].start();
-    cluster.wait_for_size(0, 1);
-    let output = succeed(
-        &cluster,
-        &format!(
-            r#"sed 's|"nodes":\[|&{{"key":"/tree","value":"1"}}|' {FIXTURE} >both; ctl export unchanged
-               ctl import both || test $? = 4; if ctl get /tree; then exit 1; fi
-               ctl import --api v2 both; ctl get /tree"#
-        ),
-    );
-    assert!(
-        output.contains("nothing was imported") && output.contains("cluster-version raise"),
-        "{output}"
-    );
-}
-
 /// Puts keys one after the other, each on its lease, which is granted if need be.
 fn put_leased(keys: &Keys, all: &[(&str, &str, i64)]) {
     for (key, value, lease) in all {

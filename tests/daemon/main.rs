@@ -48,6 +48,7 @@ mod lock_processes;
 mod locks;
 mod logins;
 mod membership;
+mod migration;
 mod mock_discovery;
 mod monitoring;
 mod moved_directory;

@@ -18,11 +18,11 @@ use crate::etcdctl::at;
 use crate::exec_watch::{TIMEOUT, Watcher, wait_for_lines};
 use crate::v3_keys::{Keys, encode};
 
-/// The name of an archive, the last byte of its members' address, and its cluster version.
-type Release = (&'static str, u8, u8);
+/// The name of an archive, the last byte of its members' address, and the cluster version of its data.
+pub type Release = (&'static str, u8, u8);
 
 const FIRST: Release = ("3a6880d", 1, 1);
-const WITH_V3: [Release; 8] = [
+pub const WITH_V3: [Release; 8] = [
     ("cbf6df6", 3, 3),
     ("65ddf17c", 4, 4),
     ("6f24796d", 5, 5),
@@ -48,9 +48,8 @@ const RELEASES: [Release; 10] = [
 const ALL_KEYS: &str = "/v2/keys/?recursive=true&sorted=true&hidden=true&quorum=true";
 
 /// Members on recorded data, at their recorded addresses.
-struct Fixture {
-    cluster: Cluster,
-    release: Release,
+pub struct Fixture {
+    pub cluster: Cluster,
     /// Keeps other tests, also of other processes, from the addresses of this release.
     _addresses: UdpSocket,
 }
@@ -132,7 +131,7 @@ fn reserve(address: SocketAddr) -> UdpSocket {
 }
 
 impl Fixture {
-    fn new(release: Release, folder: &str, size: usize) -> Self {
+    pub fn new(release: Release, folder: &str, size: usize) -> Self {
         let address = |port| SocketAddr::from(([127, 33, 0, release.1], port));
         let mut cluster = Cluster::prepare(size, &[QUICK_ELECTIONS]);
         let _addresses = reserve(address(10400));
@@ -148,20 +147,19 @@ impl Fixture {
         }
         Self {
             cluster,
-            release,
             _addresses,
         }
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub fn path(&self, name: &str) -> PathBuf {
         self.cluster.directory().join(name)
     }
 
-    fn shell(&self, script: &str) -> String {
+    pub fn shell(&self, script: &str) -> String {
         shell(self.cluster.directory(), script)
     }
 
-    fn checksums(&self, folder: &str) -> String {
+    pub fn checksums(&self, folder: &str) -> String {
         shell(
             &self.path(folder),
             "find . -type f ! -name lock | sort | xargs cksum",
@@ -169,7 +167,7 @@ impl Fixture {
     }
 
     /// Compares keys, indices, TTLs, members, settings and history with the responses of the release.
-    fn assert_whole(&self, number: usize) {
+    pub fn assert_whole(&self, number: usize) {
         self.cluster.wait_for(number, |member| {
             member
                 .get(ALL_KEYS)
@@ -183,7 +181,7 @@ impl Fixture {
         }
     }
 
-    fn restart_whole(&mut self) {
+    pub fn restart_whole(&mut self) {
         self.cluster.members[0].kill();
         self.cluster.members[0].start();
         self.assert_whole(0);
@@ -199,6 +197,8 @@ fn a_single_member_and_its_hook_continue() {
         fixture.shell("cp m0.etcd/member m0.etcd/member.copy");
         fixture.restart_whole();
         fixture.restart_whole();
+        let has_copy = fixture.path("m0.etcd/before-version-9").exists();
+        assert_eq!(has_copy, release.2 < 9, "{release:?}");
         if release == FIRST {
             assert_eq!(fixture.checksums("m0.etcd/before-upgrade"), original);
         }
@@ -238,7 +238,7 @@ fn assert_cluster_continues(fixture: &mut Fixture) {
     });
     assert_eq!(
         get(&cluster.members[0], "/v2/cluster-version")["version"],
-        fixture.release.2
+        9
     );
     cluster.configure(0, r#"{"activeSize":4}"#);
     cluster.wait_for_size(3, 4);
@@ -346,7 +346,7 @@ fn a_migration_on_a_full_disk_changes_nothing() {
         assert!(log.contains("needs free space"), "{log}");
         assert_eq!(fixture.checksums("m0.etcd"), original);
     }
-    fixture.shell("mount -o remount,size=80m m0.etcd");
+    fixture.shell("mount -o remount,size=120m m0.etcd");
     fixture.restart_whole();
 }
 
@@ -410,7 +410,7 @@ fn exports_and_backups_are_imported() {
 
 /// Repeats the recorded v3 calls as root, and checks what the user `web` may do. Ranges at a revision are included only with
 /// `has_history`, except for the last one, which is made at the current revision.
-fn assert_v3_whole(fixture: &Fixture, has_history: bool) {
+pub fn assert_v3_whole(fixture: &Fixture, has_history: bool) {
     fixture.cluster.wait_for(0, Member::is_voter);
     let guest = Keys::at(fixture.cluster.members[0].client);
     let root = guest.log_in("root", "pw");
@@ -463,7 +463,7 @@ fn v3_keys_leases_users_and_hooks_continue() {
 
 #[test]
 fn open_guests_fail_doctor_until_access_control_is_enabled_again() {
-    // This release has given `guest` every right, and its cluster version is not raised.
+    // This release has given `guest` every right.
     let mut fixture = Fixture::new(WITH_V3[7], "v3", 1);
     fixture.restart_whole();
     let member = &fixture.cluster.members[0];

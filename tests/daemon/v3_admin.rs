@@ -7,7 +7,6 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, TIMEOUT, free_ports};
-use crate::cluster_version::start_at_version_1;
 use crate::etcdctl::{at, run};
 use crate::http::request_with;
 
@@ -70,11 +69,6 @@ impl Client {
         self.call("auth/enable", &json!({}));
         self.log_in("root", "pw")
     }
-}
-
-/// Returns the findings; the exit status also depends on the disk of this host.
-fn doctor(member: SocketAddr) -> String {
-    run(&[], &format!("-C {member} doctor")).1
 }
 
 fn key(text: &str) -> Value {
@@ -340,20 +334,9 @@ fn the_member_list_has_the_v3_addresses_that_the_caller_can_use() {
 }
 
 #[test]
-fn v3_addresses_are_announced_after_the_cluster_version_is_raised() {
-    let cluster = start_at_version_1(&["-v3-addr=127.0.0.1:0"]);
+fn v3_addresses_are_announced() {
+    let cluster = Cluster::start_with(3, &["-v3-addr=127.0.0.1:0"]);
     let client = Client::of(&cluster, 1);
-    for path in [
-        "cluster/member/list",
-        "auth/authenticate",
-        "auth/enable",
-        "maintenance/status",
-    ] {
-        client.fail(path, &json!({}), 9, "needs cluster version 3");
-    }
-    assert!(doctor(client.0).contains("which keeps the v3 API off"));
-    at(client.0, "role get root", 0, "Role: root");
-    at(client.0, "cluster-version raise", 0, "9");
     cluster.wait_for(1, |_| {
         let list = client.call("cluster/member/list", &json!({})).to_string();
         let mut members = cluster.members.iter();

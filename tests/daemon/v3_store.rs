@@ -45,13 +45,6 @@ fn a_stored_backup_of_version_3_opens_whole_and_recoveries_raise_the_revision() 
         let role = keys.call("auth/role/get", &json!({"role": "web"}));
         assert_eq!(decode(&role["perm"][0]["key"]), "/web/");
         assert_eq!(run(&cluster, "etcdctl get /tree"), "v2\n");
-        let added = keys.try_call(
-            "cluster/member/add",
-            &json!({"peerURLs": ["http://127.0.0.1:1"]}),
-        );
-        assert!(
-            added.is_err_and(|why| why.contains("needs cluster version 4: upgrade all members"))
-        );
 
         let past = keys.try_call("kv/range", &json!({"key": "L2E=", "revision": before}));
         assert!(past.is_err_and(|why| why.ends_with("has been compacted")));

@@ -34,3 +34,4 @@ pub(crate) mod endpoint;
 mod exchange;
 mod hostile;
 mod snapshots;
+mod versions;

@@ -261,19 +261,12 @@ def test_the_history_survives_restarts_and_restores_and_repeats_no_id(programs, 
     assert member.ctl("get", "/site/a") == "1\n"
 
 
-def test_the_history_begins_with_the_raise(programs, processes):
+def test_the_history_of_a_backup_without_one_begins_with_its_restore(programs, processes):
     fleet = Fleet(programs, processes, 1)
     fleet.restore(Path(__file__).parents[1] / "data/cluster-version-4/roles.snap")
     [member] = fleet.members
-    member.ctl("role", "add", "early")
-    for arguments in ([], ["--track", "/site"]):
-        assert "cluster-version raise" in member.ctl("history", *arguments, status=4)
-    member.ctl("cluster-version", "raise")
     member.ctl("role", "add", "late")
-    assert [f"{one['by']} {one['action']} {one['subject']}" for one in list_changes(member)] == [
-        "root@n1 cluster-version raise to 9",
-        "root@n1 role add late",
-    ]
+    assert [change["action"] for change in list_changes(member)] == ["restore", "role add"]
 
 
 def test_after_a_switch_from_etcd_v3_works_and_v2_stays_off(programs, folder, start_etcd, theirs):

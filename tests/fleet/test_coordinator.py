@@ -205,12 +205,9 @@ def restore(programs, processes, backup):
     return host.start().wait_until_served()
 
 
-def test_raising_the_version_keeps_a_turn_and_starts_the_coordinator(programs, processes):
+def test_a_backup_of_cluster_version_4_gets_a_coordinator(programs, processes):
     member = restore(programs, processes, "cluster-version-4/empty.snap")
     assert take_step(member, "ask")["verdict"] == "accepted"
-    assert "need cluster version 6" in call(member, "POST", "/v2/hosts/restored/override", {}, 501)["message"]
-
-    member.ctl("cluster-version", "raise")
     assert call(member, "GET", "/v2/self")["turns"] == [APP]
     assert take_step(member, "applied")["verdict"] == "accepted"
     assert call(member, "GET", "/v2/self")["turns"] == []

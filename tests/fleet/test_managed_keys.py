@@ -239,26 +239,6 @@ def test_a_use_at_one_member_is_listed_at_another(programs, processes):
     assert start <= datetime.fromisoformat(used).timestamp() <= time.time()
 
 
-def test_keys_from_before_version_5(programs, processes):
-    fleet = Fleet(programs, processes, 1)
-    fleet.restore(Path(__file__).parents[1] / "data/cluster-version-4/empty.snap")
-    [member], kept, lost = fleet.members, fleet.add_client("kept", "reader"), fleet.add_client("lost", "reader")
-    member.ctl("host", "revoke", "lost")
-    renew = ["host", "add", "kept", "--dir", fleet.folder / "renewed"]
-    for command in [["host", "forget", "lost"], [*renew, "--ttl", "60s"]]:
-        assert "cluster-version raise" in member.ctl(*command, status=4)
-    assert "only etcd.ca is written" in fleet.read_warnings(*renew)
-    shutil.copy(kept / "etcd.cert", fleet.folder / "renewed")
-    assert fleet.read_warnings(*renew) == ""
-    shutil.rmtree(fleet.folder / "renewed")
-    member.ctl("cluster-version", "raise")
-    member.ctl("host", "forget", "lost")
-    assert "revoked for good" in read(member, lost)[1]
-    assert read(member, kept)[0] == 404
-    wait_for(lambda: fleet.read_warnings(*renew) == "", "the cluster has learned the public key")
-    assert [fleet.list_hosts()["kept"][field] for field in ["enrolled", "expiry"]] == [None, None]
-
-
 @pytest.mark.parametrize("is_credential", [False, True])
 def test_an_enrolled_worker_starts_without_its_token(fleet, is_credential):
     worker = fleet.start_worker("w1", fleet.make_token()).wait_until_served()

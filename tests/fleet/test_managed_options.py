@@ -79,17 +79,13 @@ def check_no_host_is_served_without_access_control(member, worker, declined):
     late.wait_until_served()
 
 
-def test_a_cluster_of_version_3_admits_no_managed_member(programs, processes):
-    """It would exit after its admission, and take the quorum with it."""
+def test_a_restored_cluster_of_version_3_admits_a_managed_member(programs, processes):
     fleet = Fleet(programs, processes, 1)
     [member], secret = fleet.members, ["-peer-secret-file", fleet.secret_file]
     backup = Path(__file__).parents[1] / "data/cluster-version-3/backup.snap"
     fleet.ctl("snapshot", "restore", backup, "--data-dir", member.data, "--name", "n1")
     member.start(*secret).wait_until_served()
     joiner, options = Host(fleet, "joiner"), ["-tls", "managed", *secret, "-peers", fleet.peers]
-    assert "needs cluster version 4" in run(*joiner.command(*options), status=78)
-    assert "joiner" not in member.ctl("member", "list")
-    member.ctl("cluster-version", "raise")
     joiner.start(*options).wait_until_served()
 
 

@@ -4,7 +4,6 @@ import json
 import subprocess
 from pathlib import Path
 
-import pytest
 from fixture.fleet import Fleet, connect, request, send, write_private
 from fixture.gateway import encode, to_range
 from fixture.hooks import HookHost
@@ -81,11 +80,8 @@ def put_both(member, key):
     member.ctl("v3", "put", key, "1")
 
 
-@pytest.mark.parametrize("cluster_version", [4, 9])
-def test_a_path_is_granted_and_revoked_in_both_keyspaces(programs, processes, cluster_version):
+def test_a_path_is_granted_and_revoked_in_both_keyspaces(programs, processes):
     fleet, member = start(programs, processes, {"reader": STORED_ROLES["reader"]}, BACKUP)
-    if cluster_version == 9:
-        member.ctl("cluster-version", "raise")
     reader, config = Client(fleet, "c", "reader"), {"read": ["/config/*"]}
     v2, v3 = reader.watch("/config/")
     with v2, v3:
@@ -140,19 +136,11 @@ def test_roles_from_before_managed_tls_stay_and_are_named(programs, processes):
     fleet.start_member(member).wait_for_log("skipped: the cluster takes the file only once")
 
 
-def test_the_variable_is_literal_until_version_5(programs, processes):
+def test_the_variable_of_an_old_role_expands_unless_it_is_ambiguous(programs, processes):
     fleet, member = start(programs, processes, {"reader": STORED_ROLES["reader"]}, BACKUP)
     member.wait_for_log("role has ${host} as literal text")
     client, keys = Client(fleet, "w1", "literal"), ["/own/${host}/a", "/own/w1/a", "/wide/${host}", "/wide/w10"]
     both, none = ("rw", "rw"), ("", "")
-    assert list(map(client.find_rights, keys)) == [both, none, both, none]
-    for option in "--path", "--key":
-        assert "needs cluster version 5" in member.ctl("role", "grant", "later", option, "/${host}", "--read", status=1)
-    v2, v3 = Client(fleet, "c", "reader").watch("/config/")
-    with v2, v3:
-        member.ctl("cluster-version", "raise")
-        put_both(member, "/config/a")
-        assert b"/config/a" in v2.read() and b"events" in v3.readline()
     assert list(map(client.find_rights, keys)) == [none, both, both, none]
 
 

@@ -2,14 +2,12 @@
 
 import json
 import subprocess
-from pathlib import Path
 
 import pytest
 from fixture.fleet import Fleet, Host, connect, request, send
 from fixture.processes import TIMEOUT, wait_for
 
 APP = {"api": "v2", "key": "/config/app", "hook": "app"}
-DATA = Path(__file__).parent.parent / "data"
 
 
 def call(stream, method, path, body=None, headers=()):
@@ -184,10 +182,3 @@ def test_a_standby_gives_its_own_name(programs, processes):
 
     standby = wait_for(find_standby, "one host is a standby")
     wait_for(lambda: call(standby.as_root(), "GET", "/v2/self")[1].get("host") == standby.label, "it forwards")
-
-
-def test_a_cluster_below_version_4_says_so(programs, processes):
-    host = restore(Fleet(programs, processes, 0), "old", DATA / "cluster-version-3" / "backup.snap")
-    assert "need cluster version 4" in host.ctl("rollout", "status", status=4)
-    assert drain(host.as_root(), "/v2/hosts/w1/drain", "operator", "new disk") == 501
-    assert call(host.as_root(), "GET", "/v2/self?wait=true&after=0")[0] == 501

@@ -29,7 +29,7 @@ RELEASES = {
     "0.7.0": Release("25ce26ff", "127.33.0.9", 8),
     "0.8.0": Release("414c4dba", "127.33.0.10", 9),
 }
-NEWEST_CLUSTER_VERSION = 9
+SERVED_CLUSTER_VERSION = 9
 
 
 def narrow(actual, recorded):
@@ -122,12 +122,7 @@ def read_stored_overview(fleet):
     return overview
 
 
-def raise_version(member):
-    member.ctl("cluster-version", "raise")
-    assert int(member.ctl("cluster-version")) == NEWEST_CLUSTER_VERSION
-
-
-def test_enrolments_and_records_survive_a_raise_and_a_restart(fleet):
+def test_enrolments_and_records_survive_the_migration_and_a_restart(fleet):
     recorded = read_stored_overview(fleet)["rollouts"]
     # The rollouts were listed while w1 asked for a turn. The data of 0.5.0, saved after its hooks had stopped, lacks that wait.
     if fleet.release.cluster_version >= 7:
@@ -136,12 +131,11 @@ def test_enrolments_and_records_survive_a_raise_and_a_restart(fleet):
             del host["blocker"]
             host.update(waitReason=None, waitsFor=None)
 
-    for is_raised in (False, True):
+    for _ in range(2):
         member = start_member(fleet)
-        assert int(member.ctl("cluster-version")) == (NEWEST_CLUSTER_VERSION if is_raised else fleet.release.cluster_version)
+        assert int(member.ctl("cluster-version")) == SERVED_CLUSTER_VERSION
         check_access(fleet)
         assert narrow(read_rollouts(member), recorded) == recorded
-        member.ctl("cluster-version", "raise")
         member.stop()
 
 
@@ -153,11 +147,8 @@ def test_the_backup_is_restored(fleet):
     fleet.restart_worker(Host(fleet, "w2"), None).wait_for_status("revoked")
 
 
-@pytest.mark.parametrize("is_raised", [False, True])
-def test_hooks_repeat_nothing_and_roll_back_to_their_last_good_files(fleet, is_raised):
+def test_hooks_repeat_nothing_and_roll_back_to_their_last_good_files(fleet):
     member = start_member(fleet)
-    if is_raised:
-        raise_version(member)
     worker = fleet.restart_worker(Host(fleet, "w1"), None).wait_until_served()
     script = 'mount --bind . /mnt && exec "$0" -C "$1" hook run --all --dir /mnt/hooks.d --state-dir /mnt/hooks'
     etcdctl = fleet.programs / "etcdctl"
@@ -186,39 +177,29 @@ def check_history_and_revoked_key(fleet):
     assert "revoked for good" in run("curl", "-sS", "--noproxy", "*", *files, f"https://{fleet.client_address}/v2/keys/config")
 
 
-def test_a_turn_a_halt_a_drain_and_a_reboot_survive_a_raise_and_a_restart(busy_fleet):
+def test_a_turn_a_halt_a_drain_and_a_reboot_survive_the_migration_and_a_restart(busy_fleet):
     recorded = read_stored_overview(busy_fleet)
-    member = start_member(busy_fleet)
-
-    def check():
-        assert narrow(read_json(member, "/v2/rollouts"), recorded) == recorded
-        assert "w4" in member.ctl("reboot", "--status")
-        check_history_and_revoked_key(busy_fleet)
-
-    check()
 
     # The coordinator records what it observes, and advises a release only for a silent host.
     del recorded["revision"]
     if not recorded.get("hasCoordinator"):
         recorded["rollouts"][0]["hosts"][1]["overrideCommand"] = None
-    raise_version(member)
-    check()
 
-    member.stop()
-    start_member(busy_fleet)
-    check()
+    for _ in range(2):
+        member = start_member(busy_fleet)
+        assert narrow(read_json(member, "/v2/rollouts"), recorded) == recorded
+        assert "w4" in member.ctl("reboot", "--status")
+        check_history_and_revoked_key(busy_fleet)
+        member.stop()
 
 
-@pytest.mark.parametrize("is_raised", [False, True])
 @pytest.mark.parametrize("open_data", [start_member, restore_member])
-def test_a_busy_fleet_finishes_its_work_and_repeats_no_command(busy_fleet, open_data, is_raised):
+def test_a_busy_fleet_finishes_its_work_and_repeats_no_command(busy_fleet, open_data):
     folder = busy_fleet.folder
     commands = folder / "commands"
     commands.touch()
 
     member = open_data(busy_fleet)
-    if is_raised:
-        raise_version(member)
     check_history_and_revoked_key(busy_fleet)
 
     (folder / "w4.root/boot-id").write_text(f"{uuid.uuid4()}\n")
@@ -254,8 +235,8 @@ def list_halts(rollouts):
 
 
 @pytest.mark.parametrize("release", ["0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0"])
-@pytest.mark.parametrize(("open_data", "is_raised"), [(start_member, False), (start_member, True), (restore_member, True)])
-def test_an_upgrade_during_a_halt_runs_no_command_and_ends_no_halt(programs, processes, release, open_data, is_raised):
+@pytest.mark.parametrize("open_data", [start_member, restore_member])
+def test_an_upgrade_during_a_halt_runs_no_command_and_ends_no_halt(programs, processes, release, open_data):
     fleet = unpack(programs, processes, RELEASES[release], "halted")
     halts = list_halts(read_stored_overview(fleet)["rollouts"])
     assert set(halts) == {"local", "stored", "edited"}
@@ -263,8 +244,6 @@ def test_an_upgrade_during_a_halt_runs_no_command_and_ends_no_halt(programs, pro
     commands.touch()
 
     member = open_data(fleet)
-    if is_raised:
-        raise_version(member)
     for host in ("w1", "w2"):
         fleet.restart_worker(Host(fleet, host), None).wait_until_served()
         start_on(fleet, host, "hook", "run", "--all", "--dir", "hooks.d")
@@ -300,7 +279,6 @@ def test_neither_an_upgrade_nor_prune_removes_a_file_or_runs_a_command(programs,
     assert len(files) == 8
 
     member = start_member(fleet)
-    raise_version(member)
     for host in ("w1", "w2"):
         fleet.restart_worker(Host(fleet, host), None).wait_until_served()
         start_on(fleet, host, "hook", "run", "--all", "--dir", "hooks.d")
@@ -355,10 +333,8 @@ def test_an_unchanged_site_restarts_nothing_and_takes_its_next_change(programs, 
         # A restored cluster asks for one apply, before which it retires nothing.
         site.apply()
 
-    for _ in range(2):
-        site.ctl("plan", ".", "--strict")
-        assert site.apply() == dict.fromkeys(WORKERS, "unchanged")
-        site.member.ctl("cluster-version", "raise")
+    site.ctl("plan", ".", "--strict")
+    assert site.apply() == dict.fromkeys(WORKERS, "unchanged")
 
     for name, host in site.hosts.items():
         assert "BindsTo" not in host.read("/etc/systemd/system/etcd-announce@production.web.service")

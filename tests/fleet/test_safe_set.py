@@ -2,10 +2,9 @@
 
 import json
 import re
-from pathlib import Path
 
 import pytest
-from fixture.fleet import Fleet, connect, request
+from fixture.fleet import connect, request
 from fixture.keys_file import PREFIX
 from fixture.pipeline import BALANCER, Pipeline
 from fixture.processes import TIMEOUT, kill_tree, run, wait_for
@@ -269,21 +268,3 @@ def test_a_secret_value_is_not_printed(programs, processes):
     said = run(*command, stdin="s3cret-new")
     assert "1 changed" in said and "s3cret" not in said
     assert ci.member.ctl("get", "/password") == "s3cret-new\n"
-
-
-def test_the_flags_are_refused_until_the_cluster_version_is_raised(programs, processes):
-    fleet = Fleet(programs, processes, 1, logging=())
-    release = Path(__file__).parents[1] / "data/releases/02434693.tar.gz"
-    run("tar", "-xf", release, "-C", fleet.folder, "--strip-components=1", "fleet/backup.snap")
-    fleet.restore(fleet.folder / "backup.snap")
-    [member] = fleet.members
-    assert member.ctl("cluster-version") == "8\n"
-
-    for api in "v2", "v3":
-        member.ctl(*WRITE[api], "/message", "old")
-        for flag in GUARD, "--wait", "--message=why":
-            assert "need cluster version 9" in member.ctl(*WRITE[api], "/message", "new", flag, status=4)
-        assert member.ctl(*READ[api], "/message") == "old\n"
-
-    member.ctl("cluster-version", "raise")
-    assert "1 changed" in member.ctl("set", "/message", "new", "-m", "why")

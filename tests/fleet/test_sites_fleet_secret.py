@@ -277,8 +277,6 @@ def test_a_forgotten_worker_stays_out_and_root_alone_cannot_add_a_secret(site):
     assert status == 403 and "only a holder of the current secret" in said
 
 
-def test_a_cluster_of_version_7_is_refused(site):
+def test_the_secret_of_a_restored_cluster_of_version_7_is_replaced(site):
     site.fleet.restore(Path(__file__).parents[1] / "data/cluster-version-7/backup.snap")
-    assert "needs cluster version 8" in site.ctl(*REPLACE, status=REFUSED)
-    site.member.ctl("cluster-version", "raise")
     site.ctl(*REPLACE)

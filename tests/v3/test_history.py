@@ -15,7 +15,6 @@ def test_a_retention_compacts_and_logs_it(start_cluster):
     wait_for(lambda: "compacted automatically revision=4" in member.read_log(), "the compaction is logged")
     with pytest.raises(Refused, match="compacted"):
         member.gateway.call("kv/range", {"key": encode("key"), "revision": 3})
-    assert "below cluster version 4" not in member.read_log()
 
 
 def test_the_write_that_crosses_the_quota_is_accepted_and_the_alarm_has_the_remedy(start_cluster, programs):

@@ -50,6 +50,7 @@ const ALL_KEYS: &str = "/v2/keys/?recursive=true&sorted=true&hidden=true&quorum=
 /// Members on recorded data, at their recorded addresses.
 pub struct Fixture {
     pub cluster: Cluster,
+    release: Release,
     /// Keeps other tests, also of other processes, from the addresses of this release.
     _addresses: UdpSocket,
 }
@@ -147,6 +148,7 @@ impl Fixture {
         }
         Self {
             cluster,
+            release,
             _addresses,
         }
     }
@@ -423,7 +425,13 @@ pub fn assert_v3_whole(fixture: &Fixture, has_history: bool) {
         calls[last].1["revision"] = 0.into();
         calls.drain(..last);
     }
-    for (path, body, expected) in calls {
+    for (path, body, mut expected) in calls {
+        // Cluster version 3 listed the role `root` without storing it. Later versions list only stored roles.
+        if path == "auth/role/list" && fixture.release.2 == 3 {
+            let roles = expected["roles"].as_array_mut().expect("a list");
+            roles.retain(|role| role != "root");
+        }
+
         let mut response = root.call(&path, &body);
         let fields = response.as_object_mut().expect("an object");
         fields.remove("header");

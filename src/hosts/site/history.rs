@@ -115,7 +115,7 @@ mod tests {
 
     #[test]
     fn the_written_settings_are_read_back() {
-        let settings = "restart: shop\nport: 8000\npackages: [b, a]\nat-once: 2\nmin-healthy: majority\n\
+        let settings = "restart: shop\nport: 8000\npackages: [b, a]\nat-once: 2\nmin-healthy: 1\n\
                         health-timeout: 1m\noverwrite: true\nhealth: {path: /ok, interval: 5}\nprimary: /primary\n\
                         files: {/srv/data: {directory: true, mode: '0750'}}";
         let sources = edit_example(&[("services/shop/service.yaml", settings)]);
@@ -128,7 +128,7 @@ mod tests {
             "port: 8000",
             r#"packages: ["a","b"]"#,
             r#"at-once: "2""#,
-            r#"min-healthy: "majority""#,
+            "min-healthy: 1",
             "health-timeout: 60",
             "overwrite: true",
             r#"health.path: "/ok""#,

@@ -39,6 +39,11 @@ const INDEPENDENT: &[(&str, &str, &str)] = &[
     ),
     ("src/hosts/site/", "src/hosts/agent/", "a plan runs no hook"),
     (
+        "src/cli/cloudinit/",
+        "src/hosts/agent/",
+        "a cloud-config configures the agent, and does not run it",
+    ),
+    (
         "src/hosts/site/",
         "src/common/client/",
         "the command line gives a plan its inputs",

@@ -77,12 +77,12 @@ const FORBIDDEN: &[(&str, &[&str], &str)] = &[
         "an announcer's decisions are pure",
     ),
     (
-        "src/hosts/agent/announce/settings.rs",
+        "src/hosts/hookfile/announce_settings.rs",
         IMPURE,
         "an announcer's decisions are pure",
     ),
     (
-        "src/hosts/agent/reboot/window.rs",
+        "src/hosts/hookfile/reboot_window.rs",
         IMPURE,
         "the window is pure",
     ),

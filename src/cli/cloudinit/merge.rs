@@ -1,8 +1,8 @@
 //! Completes a document with defaults, which come from the cloud provider's metadata and from the host.
 
-use oxetcd_agent::announce::settings::variable;
 use oxetcd_base::yaml::node::Located;
 use oxetcd_base::yaml::report::Position;
+use oxetcd_hookfile::announce_settings::variable;
 
 use super::accounts::Accounts;
 use super::document::Document;

@@ -7,11 +7,11 @@ use clap::{ArgMatches, Command};
 use futures_util::FutureExt;
 
 use oxetcd_agent::announce::health::{CheckIntervals, Thresholds};
-use oxetcd_agent::announce::settings::{self, CHECKS, DELAYS};
 use oxetcd_agent::announce::{Check, Entry, PrimaryCheck, SECOND, Service};
 use oxetcd_agent::lock::Signals;
 use oxetcd_base::api::Api;
 use oxetcd_client::report::Publisher;
+use oxetcd_hookfile::announce_settings::{self, CHECKS, DELAYS};
 use oxetcd_hookfile::schema::announcer::DEFAULT_STOP_DELAY;
 use oxetcd_system::host::{stderr, systemd};
 
@@ -101,7 +101,7 @@ pub(super) fn command() -> Command {
              trigger watches. The unit etcd-announce@NAME.service runs this command for NAME.service.",
         )
         .args(arguments.map(|argument| {
-            let variable = settings::variable(argument.get_id().as_str());
+            let variable = announce_settings::variable(argument.get_id().as_str());
             argument.env(variable)
         }))
 }
@@ -225,7 +225,8 @@ fn warn_of_comments(matches: &ArgMatches) {
     for name in ["key", "value", "check", "primary"] {
         if matches.value_source(name) == Some(ValueSource::EnvVariable)
             && let Some(value) = args::text(matches, name)
-            && let Some(warning) = settings::warn_of_comment(&settings::variable(name), value)
+            && let Some(warning) =
+                announce_settings::warn_of_comment(&announce_settings::variable(name), value)
         {
             stderr::line(format_args!("warning: {warning}"));
         }
@@ -253,8 +254,8 @@ mod tests {
             .map(|argument| argument.get_id().as_str())
             .filter(|name| *name != "unit")
             .collect();
-        assert_eq!(names, settings::SETTINGS.map(|(name, _)| name));
-        let longest = *settings::SECONDS.end();
+        assert_eq!(names, announce_settings::SETTINGS.map(|(name, _)| name));
+        let longest = *announce_settings::SECONDS.end();
         assert!(parse_ttl(&longest.to_string()).is_ok());
         assert!(parse_ttl(&(longest + 1).to_string()).is_err());
     }

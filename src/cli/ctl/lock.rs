@@ -3,10 +3,10 @@
 use clap::{ArgMatches, Command};
 use nix::sys::signal::Signal;
 
-use oxetcd_agent::announce::settings::SECONDS;
 use oxetcd_agent::drain::DrainWatch;
 use oxetcd_agent::lock::{CODE_SIGNALLED, Job, LockError, Signals, is_service};
 use oxetcd_client::report::Publisher;
+use oxetcd_hookfile::announce_settings::SECONDS;
 
 use super::drain::watch_drains;
 use super::{Exit, GlobalOptions, args, number, session};

@@ -9,11 +9,14 @@
 //! - `path_claims` finds the paths that cannot exist together.
 //! - `units` relates paths to the units of systemd, and `unit_calls` finds the units that a command names.
 //! - `leftovers` describes the files that stay when no hook names them any more.
+//! - `announce_settings` and `reboot_window` have the agent's other settings, which a cloud-config also sets.
 
+pub mod announce_settings;
 pub mod copies;
 pub mod leftovers;
 pub mod offline;
 pub mod path_claims;
+pub mod reboot_window;
 pub mod render;
 pub mod schema;
 pub mod site;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use oxetcd_agent::announce::settings::{self, variable};
 use oxetcd_base::yaml::node::Located;
 use oxetcd_base::yaml::report::{Report, quoted};
+use oxetcd_hookfile::announce_settings::{self, variable};
 use oxetcd_system::config::placeholder;
 
 use super::checked::Checked;
@@ -87,7 +87,7 @@ fn check_variables(item: &document::Announcement, report: &mut Report) -> BTreeM
     }
 
     if get("check").is_none() {
-        let setting_names = settings::SETTINGS.iter().map(|(name, _)| *name);
+        let setting_names = announce_settings::SETTINGS.iter().map(|(name, _)| *name);
         for name in setting_names.filter(|name| name.starts_with("check-")) {
             let times_primary =
                 get("primary").is_some() && matches!(name, "check-interval" | "check-timeout");
@@ -156,7 +156,7 @@ pub(super) fn warn_of_comments(document: &Document, checked: &Checked, report: &
 
         let text = String::from_utf8_lossy(&file.content);
         for warning in oxetcd_base::util::environment_file::lines(&text)
-            .filter_map(settings::warn_of_comment_in_line)
+            .filter_map(announce_settings::warn_of_comment_in_line)
         {
             report.warning(position, format!("{}: {warning}", file.path));
         }

@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use oxetcd_agent::reboot::window::{InvalidWindow, LENGTH_VARIABLE, RebootWindow, START_VARIABLE};
 use oxetcd_base::cluster::peer_address;
 use oxetcd_base::yaml::report::{Report, quoted};
+use oxetcd_hookfile::reboot_window::{
+    InvalidWindow, LENGTH_VARIABLE, RebootWindow, START_VARIABLE,
+};
 use oxetcd_system::config::sources::credentials::PEER_SECRET;
 use oxetcd_system::config::validate::invalid_variables::find_invalid_variables;
 use oxetcd_system::host::systemd::sandbox;

@@ -1,11 +1,11 @@
 //! Parses the `coreos.announce` section of a cloud-config, which lists the services to announce.
 
-use oxetcd_agent::announce::settings::{self, CHECKS, DELAYS, Kind, SECONDS, SETTINGS};
 use oxetcd_base::api::Api;
 use oxetcd_base::util::duration::{self, Unit};
 use oxetcd_base::yaml::node::{Entry, Located, Node, Value};
 use oxetcd_base::yaml::report::{Position, Report, quoted, suggestion};
 use oxetcd_base::yaml::scalar::{parse_bool, parse_integer};
+use oxetcd_hookfile::announce_settings::{self, CHECKS, DELAYS, Kind, SECONDS, SETTINGS};
 
 use super::Variables;
 
@@ -44,7 +44,7 @@ pub(super) fn parse(node: &Node, report: &mut Report) -> Option<Announcement> {
         } else if let Some((_, kind)) = SETTINGS.iter().find(|(known, _)| *known == name) {
             // Store an invalid value as empty, so that it is not reported a second time as missing.
             let value = value(&entry, *kind, report).or(Some(String::new()));
-            let variable = settings::variable(&name);
+            let variable = announce_settings::variable(&name);
             item.variables.set(&variable, value, entry.position);
         } else {
             let known = SETTINGS.map(|(name, _)| name);

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use oxetcd_agent::announce::settings::{self, SETTINGS};
+use oxetcd_hookfile::announce_settings::{self, SETTINGS};
 use oxetcd_system::config::table::etcd2::HONOURED;
 
 use super::variables::{Kind, etcd_options};
@@ -101,7 +101,7 @@ fn describe_announcement() -> Value {
     let mut schema = describe_table(&[]);
     schema["properties"]["unit"] = describe(Shape::Text);
     for (name, kind) in SETTINGS {
-        schema["properties"][name] = if kind == settings::Kind::Boolean {
+        schema["properties"][name] = if kind == announce_settings::Kind::Boolean {
             json!({"type": ["boolean", "string"]})
         } else {
             describe(Shape::Text)

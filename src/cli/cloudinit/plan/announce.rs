@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use oxetcd_agent::announce::settings::variable;
+use oxetcd_hookfile::announce_settings::variable;
 
 use super::step::{Enable, Notify, Plan};
 use super::units::{has_password, to_drop_in, to_file_directive};

@@ -12,12 +12,12 @@ use clap::{ArgGroup, ArgMatches, Command};
 use nix::sys::signal::Signal;
 
 use oxetcd_agent::lock::{CODE_SIGNALLED, is_service};
-use oxetcd_agent::reboot::window::{
-    LENGTH_VARIABLE, LOCKSMITH_PREFIX, RebootWindow, START_VARIABLE, parse_file,
-};
 use oxetcd_agent::reboot::{RebootError, finish, read_machine_id, reboot};
 use oxetcd_base::util::user_file;
 use oxetcd_fleet::rollout::semaphore::DIRECTORY;
+use oxetcd_hookfile::reboot_window::{
+    LENGTH_VARIABLE, LOCKSMITH_PREFIX, RebootWindow, START_VARIABLE, parse_file,
+};
 use oxetcd_system::host::stderr;
 
 use super::session::Session;

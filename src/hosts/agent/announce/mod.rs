@@ -16,7 +16,6 @@
 //!
 //! These modules do no I/O:
 //!
-//! - [`settings`] lists the options.
 //! - `output` keeps the last line that a check printed.
 //! - [`health`] turns check results into the service's health.
 //! - `claim` decides whether to write, renew or remove the key.
@@ -34,7 +33,6 @@ mod lease_watch;
 mod output;
 mod primary;
 mod queued_daemon;
-pub mod settings;
 mod settling;
 mod sharing;
 mod status;

@@ -9,6 +9,7 @@ use tokio::time::{sleep, timeout};
 use oxetcd_fleet::report::{DEAD, Items, NOT_RUNNING, Role};
 use oxetcd_fleet::rollout::advice::{format_command, format_override, format_release};
 use oxetcd_fleet::rollout::{Cause, ListedBlocker, Obstacle, OwnRecords, QueueStatus, Verdict};
+use oxetcd_hookfile::reboot_window::RebootWindow;
 use oxetcd_system::config::hostname;
 
 use super::after::{give_back, undo};
@@ -16,7 +17,6 @@ use super::daemon::{Daemon, has_drain};
 use super::lock::Lock;
 use super::pending::{Pending, PendingFile};
 use super::plan::{Before, Holder, RebootStep};
-use super::window::RebootWindow;
 use super::withdrawal::DrainProgress;
 use super::{
     POLL_INTERVAL, Progress, RebootError, RebootFailure, RebootSession, WATCH_TIMEOUT, limit,

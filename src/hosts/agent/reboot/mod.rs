@@ -15,7 +15,6 @@ mod pending;
 mod plan;
 mod restraint;
 mod system;
-pub mod window;
 mod withdrawal;
 
 use std::sync::Arc;

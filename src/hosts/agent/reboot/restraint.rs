@@ -9,7 +9,6 @@ use serde_json::Value;
 use tokio::process::Command;
 use tokio::time::sleep;
 
-use super::window::RebootWindow;
 use crate::process::read_output;
 
 /// The interval for checking the reboot window and systemd's inhibitors. The window is polled
@@ -76,3 +75,4 @@ fn describe_blocking(inhibitor: &Value) -> Option<String> {
     let pid = &inhibitor[5];
     is_blocking.then(|| format!("the inhibitor {who:?} ({why}); to end it, run: kill {pid}"))
 }
+use oxetcd_hookfile::reboot_window::RebootWindow;

@@ -73,7 +73,7 @@ impl RebootWindow {
     ///
     /// If daylight saving time skips from 02:00 to 03:00, a window that starts at 02:30 opens at
     /// 03:30. If 02:30 occurs twice, the window opens at the first occurrence.
-    pub(crate) fn find_opening(&self, now: &Zoned) -> Option<Zoned> {
+    pub fn find_opening(&self, now: &Zoned) -> Option<Zoned> {
         let dates = now.date().saturating_sub(8.days()).series(1.day());
         let is_open = |start: &Zoned| now.duration_since(start).unsigned_abs() <= self.length;
 

@@ -1,10 +1,9 @@
-//! `etcd-discovery`, the discovery service.
+//! `etcd-discovery`, the discovery service: runs the `etcd` beside it under this name.
+
+mod alias;
 
 use std::process::ExitCode;
 
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 fn main() -> ExitCode {
-    oxetcd_server::discovery::main()
+    alias::execute_as("etcd", "etcd-discovery")
 }

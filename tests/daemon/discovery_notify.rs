@@ -46,7 +46,7 @@ fn signal(process: &Child, name: &str) {
 }
 
 #[test]
-fn the_discovery_service_reports_ready_and_stopping_once() {
+fn the_discovery_service_has_its_own_name_and_reports_ready_and_stopping_once() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("notify");
     let socket = UnixDatagram::bind(&path).expect("a socket");
@@ -63,6 +63,14 @@ fn the_discovery_service_reports_ready_and_stopping_once() {
         .spawn()
         .expect("the service starts");
     let mut lines = receive_until(&socket, "READY=1");
+
+    // The journal takes its identifier from the first argument.
+    let read = |file| {
+        std::fs::read_to_string(format!("/proc/{}/{file}", process.id())).expect("the service runs")
+    };
+    assert_eq!(read("comm"), "etcd-discovery\n");
+    assert!(read("cmdline").starts_with("etcd-discovery\0-addr="));
+
     signal(&process, "-TERM");
     assert!(process.wait().expect("an exit status").success());
     // The process has ended: all messages are in the socket.

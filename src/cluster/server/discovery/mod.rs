@@ -31,7 +31,7 @@ use oxetcd_system::net::tls::{Acceptor, Connector};
 use crate::http::{AllowedHosts, ConnectionPolicy, Cors, Endpoint, Limits, PeerNames, Protocols};
 use crate::server::{Port, audiences};
 use backend::Backend;
-pub use program::main;
+pub use program::{is_requested, main};
 
 /// The lifetime of a token without a registration.
 pub const TOKEN_TTL: Duration = Duration::from_secs(30 * 24 * 3600);

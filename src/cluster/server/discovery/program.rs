@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::process::ExitCode;
 
+use nix::sys::prctl;
 use tracing::{error, info};
 
 use oxetcd_system::config::validate::service::{self, DiscoveryAction};
@@ -18,9 +19,18 @@ use crate::server::daemon;
 /// The state directory of `etcd-discovery.service`.
 const SERVICE_DIRECTORY: &str = "/var/lib/etcd-discovery";
 
+/// Returns whether this process was started under the name `etcd-discovery`.
+pub fn is_requested() -> bool {
+    let program = std::env::args_os().next().unwrap_or_default();
+    Path::new(&program).ends_with("etcd-discovery")
+}
+
 /// Runs `etcd-discovery`.
 pub fn main() -> ExitCode {
     exit::abort_on_panic();
+    // The kernel names a process after its file, so `pkill -x etcd` would end this service too.
+    let _ = prctl::set_name(c"etcd-discovery");
+
     if let Some(code) = systemd::mount_data_if_requested(list_discovery_paths) {
         return code;
     }

@@ -9,7 +9,7 @@ use super::table::{ETCD_OPTIONS, OptionId};
 use super::validate::etcd3::Translation;
 use super::validate::member::MemberConfig;
 use super::validate::{Merged, own_address, print, v3};
-use super::{stale, values};
+use super::{migrate, values};
 
 /// The action that the command line requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,7 +45,7 @@ pub enum Action {
 ///
 /// # Errors
 ///
-/// The first error of [`flags::read_table`], of [`stale::read_layers`], of [`Translation`] or of [`Merged::validate`].
+/// The first error of [`flags::read_table`], of [`migrate::read_layers`], of [`Translation`] or of [`Merged::validate`].
 pub fn read_action(
     arguments: impl IntoIterator<Item = OsString>,
     variables: &env::Variables,
@@ -56,7 +56,7 @@ pub fn read_action(
     }
     let hostname = env::hostname();
     let unseen = read_unseen(&flags, variables)?;
-    let given = stale::read_layers(flags, variables, hostname.as_deref(), &mut FileFaults::Fail)?;
+    let given = migrate::read_layers(flags, variables, hostname.as_deref(), &mut FileFaults::Fail)?;
     translate([given, unseen], variables, hostname.as_deref())
 }
 

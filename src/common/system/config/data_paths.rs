@@ -8,12 +8,12 @@ use super::sources::env::{self, Variables};
 use super::sources::layer::Layer;
 use super::sources::{Dialect, FileFaults, flags, preview_layers};
 use super::table::{DISCOVERY_OPTIONS, ETCD_OPTIONS, OptionId};
-use super::{locate_data, stale};
+use super::{locate_data, migrate};
 
 /// Returns the directories of the data of `etcd`, and the configuration files that may name them.
 pub fn list_data_paths(arguments: Vec<OsString>, variables: &Variables) -> Vec<PathBuf> {
     let flags = flags::read_table(ETCD_OPTIONS, arguments, Dialect::Etcd3).unwrap_or_default();
-    let layer = stale::read_layers(flags.clone(), variables, None, &mut FileFaults::Fail);
+    let layer = migrate::read_layers(flags.clone(), variables, None, &mut FileFaults::Fail);
     let layer = layer.unwrap_or_else(|_| preview_layers(flags, variables));
 
     let wal_dir = find_etcd_path(&layer, "wal-dir");
@@ -32,7 +32,7 @@ pub fn list_data_paths(arguments: Vec<OsString>, variables: &Variables) -> Vec<P
 
 /// Returns the data directory of `etcd-discovery`, if an option names one.
 pub fn list_discovery_paths(arguments: Vec<OsString>, variables: &Variables) -> Vec<PathBuf> {
-    let flags = flags::read_table(DISCOVERY_OPTIONS, arguments, Dialect::Released);
+    let flags = flags::read_table(DISCOVERY_OPTIONS, arguments, Dialect::Own);
     let environment = env::read_table(DISCOVERY_OPTIONS, |name| variables.get(name).cloned());
 
     let mut layer = flags.unwrap_or_default();

@@ -9,7 +9,7 @@ use super::origin::Source;
 use super::table::etcd2;
 use super::values::InvalidValue;
 
-/// The expectation that marks an error as temporary. The released error type cannot get a variant for that.
+/// The expectation that marks a [`ConfigError::Invalid`] as temporary.
 const RESOLVABLE_NAME: &str = "a name that DNS or /etc/hosts knows";
 
 /// An invalid configuration. Each message is one line.

@@ -5,12 +5,12 @@ use std::ffi::OsString;
 use super::action::{Action, translate};
 use super::argv::split_flag;
 use super::errors::ConfigError;
+use super::migrate;
 use super::origin::Source;
 use super::sources::daemon_args::{self, DAEMON_ARGS};
 use super::sources::env::{self, Variables};
 use super::sources::layer::Layer;
 use super::sources::{ConfigObstacles, Dialect, FileFaults, flags};
-use super::stale;
 use super::table::ETCD_OPTIONS;
 
 /// Reads the configuration as a start does, leaves out the options and files that are refused, and adds them to `found`.
@@ -35,11 +35,11 @@ pub fn read_despite_errors(
     let hostname = env::hostname();
     let mut given = loop {
         let faults = &mut FileFaults::List(found);
-        let error = match stale::read_layers(flags.clone(), &variables, hostname.as_deref(), faults)
-        {
-            Ok(given) => break given,
-            Err(error) => error,
-        };
+        let error =
+            match migrate::read_layers(flags.clone(), &variables, hostname.as_deref(), faults) {
+                Ok(given) => break given,
+                Err(error) => error,
+            };
         let is_removed = find_source(&error).is_some_and(|source| {
             flags.remove_source(source) || variables.remove(&source.to_string()).is_some()
         });

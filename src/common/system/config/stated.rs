@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 
+use super::migrate;
 use super::origin::Source;
 use super::sources::env::{self, Variables};
 use super::sources::{ConfigObstacles, Dialect, FileFaults, flags, preview_layers};
-use super::stale;
 use super::table::{ETCD_OPTIONS, etcd3};
 
 /// Returns each value that a flag, a variable or a configuration file gives to the daemon, by the name of the option's
@@ -18,7 +18,7 @@ pub fn list_stated_options(
     let flags = flags::read_table(ETCD_OPTIONS, arguments, Dialect::Etcd3).unwrap_or_default();
     let mut obstacles = ConfigObstacles::default();
     let faults = &mut FileFaults::List(&mut obstacles);
-    let layer = stale::read_layers(flags.clone(), variables, env::hostname().as_deref(), faults)
+    let layer = migrate::read_layers(flags.clone(), variables, env::hostname().as_deref(), faults)
         .unwrap_or_else(|_| preview_layers(flags, variables));
 
     let own = layer.keys().filter_map(|id| {

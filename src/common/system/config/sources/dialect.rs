@@ -8,8 +8,8 @@ use crate::config::table::{OptionId, etcd2};
 /// The options of etcd that a source may set besides ours.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Dialect {
-    /// Those that 0.1.0 reads: the four about client certificates.
-    Released,
+    /// Only the four about client certificates, which count as our own.
+    Own,
     /// All of etcd 3.
     Etcd3,
 }
@@ -18,7 +18,7 @@ impl Dialect {
     /// Returns the options, without those that are ours too.
     pub(super) fn options(self) -> impl Iterator<Item = &'static Etcd3Option> {
         etcd3::OPTIONS.iter().filter(move |option| match self {
-            Self::Released => etcd2::find_honoured(option.name).is_some(),
+            Self::Own => etcd2::find_honoured(option.name).is_some(),
             Self::Etcd3 => option.shared().is_none(),
         })
     }

@@ -40,7 +40,7 @@ pub const CHANGE_VARIABLES: [&str; 9] = [
 ///
 /// [`ConfigError::NotUtf8`]: a value is not UTF-8.
 pub(crate) fn read(lookup: impl Fn(&str) -> Option<OsString>) -> Result<Layer, ConfigError> {
-    read_as(Dialect::Released, lookup)
+    read_as(Dialect::Own, lookup)
 }
 
 /// Reads the variables as [`read`] does, with the options of etcd that `dialect` has.
@@ -138,7 +138,7 @@ pub(crate) fn check_protection(
     let is_known = || {
         let mut options = ETCD_OPTIONS.iter().chain(DISCOVERY_OPTIONS);
         options.any(|option| option.variables.contains(&name))
-            || Dialect::Released.find_variable(name).is_some()
+            || Dialect::Own.find_variable(name).is_some()
     };
     match name.split_at_checked(prefix.len()) {
         Some((start, short)) if start.eq_ignore_ascii_case(prefix) && !is_known() => {
@@ -207,7 +207,7 @@ pub fn find_unknown(names: impl IntoIterator<Item = String>) -> Vec<Unknown> {
     let mut unknown: Vec<Unknown> = names
         .into_iter()
         .filter(|name| name.starts_with(PREFIX) && !CHANGE_VARIABLES.contains(&name.as_str()))
-        .filter(|name| Dialect::Released.find_variable(name).is_none())
+        .filter(|name| Dialect::Own.find_variable(name).is_none())
         .filter(|name| {
             known()
                 .chain(deprecated::VARIABLES.iter().map(|(old, _)| *old))

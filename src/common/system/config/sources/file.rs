@@ -78,7 +78,7 @@ pub(crate) fn read_system(
 /// - [`ConfigError::Syntax`]: the text is not valid TOML.
 /// - [`ConfigError::Invalid`]: a value has the wrong type.
 pub fn parse(path: &str, text: &str) -> Result<Layer, ConfigError> {
-    parse_as(Dialect::Released, path, text, &mut FileFaults::Fail)
+    parse_as(Dialect::Own, path, text, &mut FileFaults::Fail)
 }
 
 fn parse_as(
@@ -289,7 +289,7 @@ impl Parser<'_> {
             Some(section) => format!("{section}_{}", key.key),
             None => key.key.clone(),
         };
-        if let Some(honoured) = Dialect::Released.find_flag(&name) {
+        if let Some(honoured) = Dialect::Own.find_flag(&name) {
             if matches!(value, DeValue::Array(_) | DeValue::Table(_)) {
                 return Err(ConfigError::Invalid {
                     source,

@@ -80,7 +80,7 @@ fn prefer_data_dir_of_file(given: &mut Layer, file: &Layer) {
     }
 }
 
-/// Merges what can be read of the sources that 0.1.0 has, with the options of etcd 3 in them.
+/// Merges what can be read of the flags, the variables and our configuration file, with the options of etcd 3 in them.
 pub(crate) fn preview_layers(mut given: Layer, variables: &env::Variables) -> Layer {
     let lookup = |name: &str| variables.get(name).cloned();
     given.extend_below(env::read_as(Dialect::Etcd3, lookup).unwrap_or_default());

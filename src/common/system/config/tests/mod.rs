@@ -13,5 +13,5 @@ use super::table::ETCD_OPTIONS;
 
 /// Reads a command line that has only our own flags.
 fn read_flags(arguments: impl IntoIterator<Item = OsString>) -> Result<Layer, ConfigError> {
-    read_table(ETCD_OPTIONS, arguments, Dialect::Released)
+    read_table(ETCD_OPTIONS, arguments, Dialect::Own)
 }

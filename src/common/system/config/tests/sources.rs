@@ -144,12 +144,8 @@ fn an_error_about_a_file_names_the_line() {
         assert!(error.starts_with(start), "{error}");
         assert!(!error.contains('\n'), "{error}");
     }
-    let missing = file::read(
-        "/nowhere/etcd.conf",
-        Dialect::Released,
-        &mut FileFaults::Fail,
-    )
-    .expect_err("missing");
+    let missing =
+        file::read("/nowhere/etcd.conf", Dialect::Own, &mut FileFaults::Fail).expect_err("missing");
     let error = missing.to_string();
     assert!(
         error.starts_with("cannot read the configuration file \"/nowhere/etcd.conf\": "),

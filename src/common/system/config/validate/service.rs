@@ -84,7 +84,7 @@ pub enum DiscoveryAction {
 ///
 /// The first error of [`flags::read_table`], [`env::read_table`] or [`validate`].
 pub fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<DiscoveryAction, ConfigError> {
-    let flags = flags::read_table(DISCOVERY_OPTIONS, arguments, Dialect::Released)?;
+    let flags = flags::read_table(DISCOVERY_OPTIONS, arguments, Dialect::Own)?;
     if flags.get(OptionId::ServiceHelp, values::parse_bool)? == Some(true) {
         return Ok(DiscoveryAction::Help);
     }
@@ -221,7 +221,7 @@ mod tests {
         validate([flags::read_table(
             DISCOVERY_OPTIONS,
             arguments,
-            Dialect::Released,
+            Dialect::Own,
         )?])
     }
 

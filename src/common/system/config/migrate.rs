@@ -1,5 +1,9 @@
-//! Keeps the variables of etcd 3 from taking effect in a data directory of a release that ignored them: one that was left
-//! over might open a port, or force a new cluster.
+//! Reads the configuration for a data directory without the file `etcd3-options`: one from release 0.1.0, or a restore
+//! of a cluster that was not formed with etcd 3's options.
+//!
+//! The variables of etcd 3 have had no effect on such data, so a host may have leftovers that would open a port or force
+//! a new cluster. They stay ignored until the operator creates the file. Refusing them instead would keep a working
+//! member from starting after an upgrade.
 
 use std::path::PathBuf;
 
@@ -58,7 +62,7 @@ pub(super) fn read_layers(
     match sources::read_layers(
         flags.clone(),
         variables,
-        Dialect::Released,
+        Dialect::Own,
         &mut FileFaults::Fail,
     ) {
         Ok(mut layer) => {

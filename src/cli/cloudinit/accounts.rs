@@ -11,6 +11,9 @@ pub struct Account {
     pub gid: u32,
     /// The home directory, below which the user's SSH keys are installed.
     pub home: String,
+    /// The comment, which is usually the full name.
+    pub gecos: String,
+    pub shell: String,
 }
 
 /// A host's accounts, as parsed from `/etc/passwd`, `/etc/group` and `/etc/shadow`.
@@ -19,16 +22,8 @@ pub struct Accounts {
     users: BTreeMap<String, Account>,
     groups: BTreeMap<String, u32>,
     passwords: BTreeMap<String, String>,
-    profiles: BTreeMap<String, Profile>,
     /// The supplementary members of each group, by GID.
     members: BTreeMap<u32, Vec<String>>,
-}
-
-/// The fields of `/etc/passwd` that the released [`Account`] lacks.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Profile {
-    pub(crate) gecos: String,
-    pub(crate) shell: String,
 }
 
 /// A file's user and group, as in the argument of chown(1).
@@ -59,15 +54,14 @@ impl Accounts {
                 continue;
             };
             if let (Ok(uid), Ok(gid)) = (uid.parse(), gid.parse()) {
-                let home = String::from(*home);
-                accounts
-                    .users
-                    .insert(String::from(*name), Account { uid, gid, home });
-                let profile = Profile {
+                let account = Account {
+                    uid,
+                    gid,
+                    home: String::from(*home),
                     gecos: String::from(*gecos),
                     shell: rest.join(":"),
                 };
-                accounts.profiles.insert(String::from(*name), profile);
+                accounts.users.insert(String::from(*name), account);
             }
         }
 
@@ -106,10 +100,6 @@ impl Accounts {
     /// Lists the users with their names.
     pub(crate) fn list_users(&self) -> impl Iterator<Item = (&String, &Account)> {
         self.users.iter()
-    }
-
-    pub(crate) fn profile(&self, name: &str) -> Option<&Profile> {
-        self.profiles.get(name)
     }
 
     /// Returns the GID of a group that is given by its name or its number.

@@ -7,14 +7,14 @@ use flate2::read::MultiGzDecoder;
 use oxetcd_base::yaml::report::{Position, Report};
 
 /// Maximum size of a document, before and after decompression, in bytes.
-pub const DOCUMENT_BYTES_MAX: usize = 1 << 20;
+pub(crate) const DOCUMENT_BYTES_MAX: usize = 1 << 20;
 
 /// The first line of a cloud-config; trailing white space is ignored.
 const HEADER: &str = "#cloud-config";
 
 /// An input document after decompression and format detection. Its YAML is not parsed yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Form {
+pub(crate) enum Form {
     /// The text of a cloud-config, including the `#cloud-config` line.
     CloudConfig(String),
     /// An empty document, which is not an error.
@@ -32,7 +32,7 @@ pub(super) enum GunzipError {
 }
 
 /// Detects the format of a document. Reports an error and returns `None` if the format is not supported.
-pub fn detect(bytes: &[u8], report: &mut Report) -> Option<Form> {
+pub(crate) fn detect(bytes: &[u8], report: &mut Report) -> Option<Form> {
     let content = match unpack(bytes) {
         Ok(content) => content,
         Err(error) => {

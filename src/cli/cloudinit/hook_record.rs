@@ -49,14 +49,14 @@ pub(super) fn strip_header(text: &str) -> &str {
 
 /// Serializes hooks for the file that records which hooks `etcd-cloudinit` has written. Each line
 /// is a JSON array `[name, content]`.
-pub fn to_text<'h>(hooks: impl IntoIterator<Item = &'h HookFile>) -> String {
+pub(crate) fn to_text<'h>(hooks: impl IntoIterator<Item = &'h HookFile>) -> String {
     let line = |hook: &HookFile| format!("{}\n", serde_json::json!([hook.name, hook.content]));
     hooks.into_iter().map(line).collect()
 }
 
 /// Parses the file that lists the hooks written by earlier runs. Returns each hook's content by
 /// name, and skips malformed lines.
-pub fn parse(text: &str) -> BTreeMap<String, String> {
+pub(crate) fn parse(text: &str) -> BTreeMap<String, String> {
     let hook = |line| serde_json::from_str::<(String, String)>(line).ok();
     text.lines().filter_map(hook).collect()
 }

@@ -29,11 +29,6 @@ pub(super) struct InterfaceAddress {
     pub is_tunnel: bool,
 }
 
-/// Returns the IP addresses of all interfaces, in order of preference. The list is empty if the kernel query fails.
-pub fn list_addresses() -> Vec<IpAddr> {
-    rank(&list()).iter().map(|entry| entry.address).collect()
-}
-
 /// Lists the host's addresses, sorted by the metric of their interface's default route. Ties keep
 /// the kernel's order.
 pub(super) fn list() -> Vec<InterfaceAddress> {
@@ -161,6 +156,6 @@ mod tests {
 
     #[test]
     fn the_loopback_address_is_listed() {
-        assert!(list_addresses().iter().any(IpAddr::is_loopback));
+        assert!(list().iter().any(|entry| entry.address.is_loopback()));
     }
 }

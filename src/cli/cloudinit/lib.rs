@@ -16,12 +16,12 @@
 //!
 //! [`prepare()`] runs steps 2 to 8, and does no I/O.
 
-pub mod accounts;
+mod accounts;
 pub mod addresses;
-pub mod apply;
+mod apply;
 mod arguments;
 mod boot_document;
-pub mod check;
+mod check;
 pub mod command;
 mod comparison;
 mod default_access;
@@ -31,25 +31,25 @@ mod etc_hosts;
 mod existing_files;
 mod expansion;
 mod footprint;
-pub mod form;
-pub mod hook_record;
+mod form;
+mod hook_record;
 mod host_addresses;
-pub mod interfaces;
+mod interfaces;
 mod join;
 mod kept_items;
 pub mod keys;
 mod later_documents;
 mod lost_settings;
-pub mod merge;
+mod merge;
 mod origins;
-pub mod paths;
+mod paths;
 mod permissions;
 pub mod plan;
 mod prepare;
-pub mod quote;
+mod quote;
 #[cfg(test)]
 mod slip_tests;
-pub mod sources;
+mod sources;
 mod specifiers;
 pub mod substitute;
 mod templates;

@@ -17,20 +17,20 @@ pub(crate) const UNIT_DIRECTORIES: [&str; 5] = [
 ];
 
 /// The file to which the host's addresses are exported for other programs.
-pub const ENVIRONMENT: &str = "/etc/environment";
+pub(crate) const ENVIRONMENT: &str = "/etc/environment";
 
 /// The file with the host's name.
 pub(super) const HOSTNAME: &str = "/etc/hostname";
 
 /// The static host name table, which gets a line for `manage_etc_hosts`.
-pub const HOSTS: &str = "/etc/hosts";
+pub(crate) const HOSTS: &str = "/etc/hosts";
 
 /// The environment file generated from `coreos.flannel`.
-pub const FLANNEL_OPTIONS: &str = "/run/flannel/options.env";
+pub(crate) const FLANNEL_OPTIONS: &str = "/run/flannel/options.env";
 
 /// The file in which `etcd-cloudinit` records the name and content of each hook that it has
 /// written.
-pub const HOOK_RECORD: &str = "/var/lib/etcd-cloudinit/hooks";
+pub(crate) const HOOK_RECORD: &str = "/var/lib/etcd-cloudinit/hooks";
 
 /// The file that records which hook files and templates were written from the `write_files`
 /// section. It holds a JSON object that maps paths to contents.
@@ -81,19 +81,19 @@ pub(super) const OTHER_CREDENTIAL_STORES: [&str; 2] =
 pub(super) const CREDENTIAL_RECORD: &str = "/etc/credstore/.etcd-cloudinit";
 
 /// A marker file that exists while a run changes the host, so that the next run can detect an interruption.
-pub const INCOMPLETE: &str = "/run/etcd-cloudinit/incomplete";
+pub(crate) const INCOMPLETE: &str = "/run/etcd-cloudinit/incomplete";
 
 /// The required extension of hook files. A `.yml` file is not loaded as a hook.
-pub const HOOK_EXTENSION: &str = ".yaml";
+pub(crate) const HOOK_EXTENSION: &str = ".yaml";
 
 /// Returns the path of the drop-in that sets a service's environment variables.
-pub fn variables(service: &str) -> String {
+pub(crate) fn variables(service: &str) -> String {
     format!("/run/systemd/system/{service}.d/20-cloudinit.conf")
 }
 
 /// Returns the path of the private file for a service's passwords. They cannot go into the
 /// service's drop-ins, which are world-readable.
-pub fn secrets(service: &str) -> String {
+pub(crate) fn secrets(service: &str) -> String {
     format!("/run/etcd-cloudinit/{service}.env")
 }
 
@@ -120,7 +120,7 @@ pub(super) fn is_credential(path: &str) -> bool {
 }
 
 /// Returns `/etc/etcd/hooks.d/<name>.yaml`.
-pub fn hook(name: &str) -> String {
+pub(crate) fn hook(name: &str) -> String {
     format!("{HOOK_DIRECTORY}{name}{HOOK_EXTENSION}")
 }
 

@@ -9,7 +9,7 @@ const ASSIGNMENT_BYTES_MAX: usize = 128 * 1024 - 1;
 
 /// The reason why an environment variable cannot hold a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum UnfitValue {
+pub(crate) enum UnfitValue {
     /// The value contains a NUL byte, which would terminate it.
     #[error("contains a NUL byte")]
     Nul,
@@ -22,7 +22,7 @@ pub enum UnfitValue {
 }
 
 /// Returns why an environment variable cannot hold `value`, or `None` if it can.
-pub fn find_unfit(name: &str, value: &str) -> Option<UnfitValue> {
+pub(crate) fn find_unfit(name: &str, value: &str) -> Option<UnfitValue> {
     if value.contains('\0') {
         return Some(UnfitValue::Nul);
     }
@@ -39,12 +39,12 @@ fn is_noncharacter(c: char) -> bool {
 }
 
 /// Formats an `Environment=` line for a unit's `[Service]` section.
-pub fn environment_line(name: &str, value: &str) -> String {
+pub(crate) fn environment_line(name: &str, value: &str) -> String {
     format!("Environment={}", word(&format!("{name}={value}")))
 }
 
 /// Quotes and escapes `text` as a single word of a systemd unit setting.
-pub fn word(text: &str) -> String {
+pub(crate) fn word(text: &str) -> String {
     let mut line = String::from("\"");
     for c in text.chars() {
         match c {
@@ -63,7 +63,7 @@ pub fn word(text: &str) -> String {
 }
 
 /// Formats one assignment for an `EnvironmentFile=`, quoting the value if necessary.
-pub fn file_line(name: &str, value: &str) -> String {
+pub(crate) fn file_line(name: &str, value: &str) -> String {
     let is_unquoted = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.:/,=@%+[]~^".contains(&byte);
     if value.bytes().all(is_unquoted) {
         return format!("{name}={value}");
@@ -81,7 +81,7 @@ pub fn file_line(name: &str, value: &str) -> String {
 }
 
 /// Quotes `text` like Go's `%q`, which is how coreos-cloudinit passed a user's full name to useradd(8).
-pub fn go_quoted(text: &str) -> String {
+pub(crate) fn go_quoted(text: &str) -> String {
     let mut quoted = String::from("\"");
     for c in text.chars() {
         match c {

@@ -36,7 +36,7 @@ const NO_MEMBER: &str = "501: All the given peers are not reachable";
 
 /// The failure of a command: a line on stderr, and the exit code.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Exit {
+pub(crate) struct Exit {
     /// 1 for invalid arguments or a local error, 2 if no member could be reached, 3 if a certificate was not
     /// accepted, 4 if the cluster refused the request, 5 if it is unhealthy; 0 for success.
     pub code: u8,
@@ -50,7 +50,7 @@ pub struct Exit {
 
 impl Exit {
     /// Invalid arguments, or a local error.
-    pub fn usage(message: impl Into<String>) -> Self {
+    pub(crate) fn usage(message: impl Into<String>) -> Self {
         // It may quote an argument, such as a secret in place of its file.
         Self::error(USAGE, oxetcd_base::util::redact::message(&message.into()))
     }
@@ -72,7 +72,7 @@ impl Exit {
     }
 
     /// No member could be reached.
-    pub fn unreachable(message: impl Into<String>) -> Self {
+    pub(crate) fn unreachable(message: impl Into<String>) -> Self {
         Self::error(UNREACHABLE, message)
     }
 
@@ -82,7 +82,7 @@ impl Exit {
     }
 
     /// The cluster refused the request, or a required argument is missing.
-    pub fn refused(message: impl Into<String>) -> Self {
+    pub(crate) fn refused(message: impl Into<String>) -> Self {
         Self::error(REFUSED, message)
     }
 
@@ -109,7 +109,7 @@ impl Exit {
     }
 
     /// A line without the prefix `Error:`.
-    pub fn plain(code: u8, message: impl Into<String>) -> Self {
+    pub(crate) fn plain(code: u8, message: impl Into<String>) -> Self {
         let message = message.into();
         Self {
             code,
@@ -168,7 +168,7 @@ impl Exit {
     }
 
     /// Success without output.
-    pub fn success() -> Self {
+    pub(crate) fn success() -> Self {
         Self::plain(0, "")
     }
 

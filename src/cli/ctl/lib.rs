@@ -11,7 +11,7 @@ mod announce;
 mod api_fallback;
 mod args;
 mod backup;
-pub mod bench;
+mod bench;
 mod change;
 mod client_config;
 mod cluster;
@@ -61,10 +61,10 @@ use std::process::ExitCode;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgMatches, Command};
 
-pub use client_config::PORT;
-pub use exit_code::Exit;
+pub(crate) use client_config::PORT;
+pub(crate) use exit_code::Exit;
 pub(crate) use global::GlobalOptions;
-pub use terminal::output::Output;
+pub(crate) use terminal::output::Output;
 
 use mode::Mode;
 use oxetcd_system::config::{API_VERSION, argv, help, summary};

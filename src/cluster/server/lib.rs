@@ -7,7 +7,7 @@
 //! - `console`: the page for browsers.
 //! - `discovery`: the discovery service.
 
-pub mod console;
+mod console;
 pub mod discovery;
 mod grpc;
 pub mod http;

@@ -33,7 +33,6 @@ pub mod image;
 mod last_change;
 mod load;
 mod migrate;
-#[doc(hidden)]
 pub mod mvcc;
 mod recovery;
 mod roles;
@@ -54,7 +53,7 @@ use oxetcd_base::cluster::{ClusterVersion, Member, MemberId};
 
 pub use self::tree::{path, reserved};
 pub use self::watch::history;
-pub use apply::EXPIRE_MAX;
+pub(crate) use apply::EXPIRE_MAX;
 pub use audit::{HistoryCommand, HistoryOperation, LoggedChange, LoggedCommand};
 pub use command::{
     Absent, Check, Command, CommandId, Condition, FleetDecision, KeyRenewals, LogEntry, Stamped,

@@ -14,7 +14,6 @@ pub mod announce;
 pub mod backups;
 pub mod drain;
 pub mod health;
-#[doc(hidden)]
 pub mod hook;
 mod inherit;
 mod journal;

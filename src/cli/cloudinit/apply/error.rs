@@ -6,7 +6,7 @@ use std::process::ExitStatus;
 /// An error while applying a cloud-config. Some errors, such as `Owner` and `Keys`, do not stop the
 /// remaining steps.
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub(crate) enum Error {
     /// The lock file that prevents concurrent runs of `etcd-cloudinit` cannot be opened or locked.
     #[error("cannot lock out other runs: {0}")]
     Lock(io::Error),

@@ -19,7 +19,7 @@ use crate::plan::{Changes, Command, Plan, Step};
 
 /// Whether changes are applied or only printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mode {
+pub(crate) enum Mode {
     /// Files are written and commands are run on the running host.
     Host,
     /// Files are written below the `--root` directory. Commands are printed instead of run.
@@ -30,7 +30,7 @@ pub enum Mode {
 
 /// The target to which a plan is applied: this host, or a directory that stands in for its root
 /// file system.
-pub struct Host<'o> {
+pub(crate) struct Host<'o> {
     pub(super) root: PathBuf,
     pub(super) mode: Mode,
     /// Whether `root` is `/`, so that the running systemd can be queried about units.
@@ -61,7 +61,7 @@ pub(crate) const SYSTEM_FILE_BYTES_MAX: u64 = 16 << 20;
 impl<'o> Host<'o> {
     /// Creates a handle for changing the host whose file system is at `root`. Messages are printed
     /// to `out`.
-    pub fn new(root: &Path, dry_run: bool, out: &'o mut dyn Write) -> Self {
+    pub(crate) fn new(root: &Path, dry_run: bool, out: &'o mut dyn Write) -> Self {
         let is_running = root == Path::new("/");
         let mode = match (dry_run, is_running) {
             (true, _) => Mode::Dry,
@@ -93,7 +93,7 @@ impl<'o> Host<'o> {
     /// # Errors
     ///
     /// [`Error::Lock`]: the lock cannot be created or taken, for example without root privileges.
-    pub fn lock(&mut self) -> Result<(), Error> {
+    pub(crate) fn lock(&mut self) -> Result<(), Error> {
         let is_host = match self.mode {
             Mode::Dry => return Ok(()),
             Mode::Host => true,
@@ -124,7 +124,7 @@ impl<'o> Host<'o> {
     }
 
     /// Reads the machine ID, host name, accounts and hooks of the host.
-    pub fn state(&self) -> HostState {
+    pub(crate) fn state(&self) -> HostState {
         let line = |path: &str| HostState::parse_line(&self.text(path)?);
         let kernel = || {
             if self.is_running {
@@ -207,7 +207,7 @@ impl<'o> Host<'o> {
 
     /// Reads the text file at `path`, treating `self.root` as `/`. Returns `None` if the file
     /// cannot be read.
-    pub fn text(&self, path: &str) -> Option<String> {
+    pub(crate) fn text(&self, path: &str) -> Option<String> {
         // Follow a symbolic link in the last path component too, because files such as
         // `/etc/hostname` are often links.
         let target = root::resolve(&self.root, path).ok()?;
@@ -278,7 +278,7 @@ impl<'o> Host<'o> {
     /// - [`Error::Incomplete`]: some SSH keys, file owners or unit commands failed. The rest of the
     ///   plan was applied.
     /// - Any other [`Error`]: a step failed, and the following steps were skipped.
-    pub fn apply(&mut self, plan: &Plan) -> Result<(), Error> {
+    pub(crate) fn apply(&mut self, plan: &Plan) -> Result<(), Error> {
         for step in &plan.steps {
             self.check_step(step)?;
         }

@@ -14,6 +14,6 @@ mod steps;
 mod systemd;
 mod units;
 
-pub use error::Error;
+pub(crate) use error::Error;
+pub(crate) use host::Host;
 pub(crate) use host::SYSTEM_FILE_BYTES_MAX;
-pub use host::{Host, Mode};

@@ -35,13 +35,12 @@ fn list_differences(
     accounts: &Accounts,
 ) -> Option<Vec<(&'static str, &'static str, String)>> {
     let account = accounts.user(name)?;
-    let profile = accounts.profile(name)?;
     let given = |value: &Option<String>| value.clone().filter(|value| !value.is_empty());
     let mut differences = Vec::new();
 
     // An account that this program has created has its full name in quotes.
     if let Some(gecos) = given(&user.gecos)
-        && ![&gecos, &go_quoted(&gecos)].contains(&&profile.gecos)
+        && ![&gecos, &go_quoted(&gecos)].contains(&&account.gecos)
     {
         differences.push(("gecos", "--comment", gecos));
     }
@@ -51,7 +50,7 @@ fn list_differences(
         differences.push(("homedir", "--move-home --home", home.value.clone()));
     }
     if let Some(shell) = given(&user.shell)
-        && shell != profile.shell
+        && shell != account.shell
     {
         differences.push(("shell", "--shell", shell));
     }

@@ -33,7 +33,7 @@ pub struct File {
 }
 
 /// The permissions of a file for which the document sets none.
-pub const MODE: u32 = 0o644;
+pub(crate) const MODE: u32 = 0o644;
 
 /// Validates the files. `new_groups` are the groups that are created before the files are written.
 pub(super) fn check(

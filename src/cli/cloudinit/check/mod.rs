@@ -18,13 +18,13 @@ mod users;
 mod variables;
 
 pub(super) use announce::{Announcement, announcements, is_service_name};
-pub use checked::Checked;
-pub use files::{File, MODE};
+pub(crate) use checked::Checked;
+pub(crate) use files::{File, MODE};
 pub(super) use groups::list_new_groups;
-pub use hooks::HookChanges;
-pub use units::{DropIn, Unit, Verb};
+pub(crate) use hooks::HookChanges;
+pub(crate) use units::{Unit, Verb};
 pub(super) use user_forms::drop_faulty_forms;
-pub use users::{KeyHolder, User};
+pub(crate) use users::{KeyHolder, User};
 
 use oxetcd_base::yaml::report::Report;
 
@@ -34,7 +34,7 @@ use super::merge::{HostState, Merged};
 /// any error, including an earlier one.
 ///
 /// `ssh_user` is the user who gets the document's top-level SSH keys.
-pub fn check(
+pub(crate) fn check(
     merged: &Merged,
     host: &HostState,
     ssh_user: &str,

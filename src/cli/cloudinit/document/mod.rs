@@ -35,7 +35,8 @@ pub(super) use schema::describe_document;
 pub use units::{DropIn, Unit};
 pub use users::User;
 pub(super) use values::parse_switch;
-pub use variables::{FLANNEL, Variable, Variables};
+pub(crate) use variables::FLANNEL;
+pub use variables::{Variable, Variables};
 
 use super::keys::{COREOS, TOP, has_key, list_names};
 use super::substitute;

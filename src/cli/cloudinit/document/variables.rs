@@ -93,7 +93,7 @@ const FLEET: &[&str] = &[
 
 /// The options of flannel, as (cloud-config key, environment variable). The variables are written
 /// in this order.
-pub const FLANNEL: &[(&str, &str)] = &[
+pub(crate) const FLANNEL: &[(&str, &str)] = &[
     ("etcd_endpoints", "FLANNELD_ETCD_ENDPOINTS"),
     ("etcd_cafile", "FLANNELD_ETCD_CAFILE"),
     ("etcd_certfile", "FLANNELD_ETCD_CERTFILE"),

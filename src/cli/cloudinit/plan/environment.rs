@@ -4,7 +4,7 @@ use crate::addresses::{Addresses, Kind};
 
 /// Returns `text`, the content of `/etc/environment`, with an assignment for each known address.
 /// Existing assignments are replaced, and new ones appended.
-pub fn merge_environment(text: &str, addresses: &Addresses) -> String {
+pub(crate) fn merge_environment(text: &str, addresses: &Addresses) -> String {
     let mut lines = oxetcd_base::util::environment_file::pam_lines(text);
     for kind in Kind::ALL {
         let Some(address) = addresses.get(kind) else {

@@ -16,11 +16,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) use announce::{Announcements, announcer};
 pub(super) use credentials::to_digest;
-pub use environment::merge_environment;
+pub(crate) use environment::merge_environment;
 pub(super) use hooks::{keep_site, read_generated_opt_in};
 pub(super) use lasting::has_package;
+pub(crate) use queue::remaining_commands;
 pub(super) use queue::to_pattern;
-pub use queue::{Changes, Remaining, remaining_commands};
+pub use queue::{Changes, Remaining};
 pub use step::{Autostart, Command, Enable, File, Notify, Plan, Service, Step};
 
 use super::accounts::Accounts;

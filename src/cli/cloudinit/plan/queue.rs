@@ -99,7 +99,7 @@ impl Remaining {
 
 /// Returns the systemctl commands that enable, start, stop and restart units, in order. A command
 /// that an earlier run has issued is repeated only if the unit's files changed.
-pub fn remaining_commands(plan: &Plan, changes: &Changes) -> Remaining {
+pub(crate) fn remaining_commands(plan: &Plan, changes: &Changes) -> Remaining {
     let mut commands = Vec::new();
     for enable in &plan.enables {
         if changes.enabled.contains(&enable.unit) && !changes.affects(&enable.unit) {

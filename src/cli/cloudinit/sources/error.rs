@@ -9,7 +9,7 @@ use oxetcd_base::cluster::InvalidAddress;
 /// An error in fetching the cloud-config or its metadata, for example from a file, a URL or a
 /// config drive.
 #[derive(Debug, thiserror::Error)]
-pub enum SourceError {
+pub(crate) enum SourceError {
     /// A local source cannot be read, such as the document's file, a config drive or cloud-init's
     /// user-data.
     #[error("cannot read {path}: {error}")]

@@ -11,7 +11,7 @@ use crate::merge::Metadata;
 
 /// An unparsed cloud-config, with the metadata and IP addresses that its source supplied.
 #[derive(Clone, Debug, Default)]
-pub struct Loaded {
+pub(crate) struct Loaded {
     /// The name of the source, for messages.
     pub name: String,
     /// The document's raw bytes, or `None` if the source has no document and is not required to

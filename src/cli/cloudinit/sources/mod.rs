@@ -12,14 +12,14 @@ mod url;
 
 use std::path::Path;
 
-pub use error::SourceError;
-pub use loaded::Loaded;
+pub(crate) use error::SourceError;
+pub(crate) use loaded::Loaded;
 
 use loaded::read;
 
 /// Where to load the cloud-config from, as selected on the command line.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Source {
+pub(crate) enum Source {
     /// A file; `-` for the standard input.
     File(String),
     /// An HTTP or HTTPS URL. The download is retried after transient failures.
@@ -46,7 +46,7 @@ impl Source {
     ///   [`SourceError::Address`]: the URL cannot be used.
     /// - [`SourceError::Runtime`], [`SourceError::Fetch`], [`SourceError::Status`],
     ///   [`SourceError::GaveUp`]: the URL cannot be fetched.
-    pub fn load(&self, root: &Path) -> Result<Loaded, SourceError> {
+    pub(crate) fn load(&self, root: &Path) -> Result<Loaded, SourceError> {
         match self {
             Self::File(name) => Ok(Loaded {
                 name: name.clone(),

@@ -19,7 +19,7 @@ mod workload;
 #[cfg(test)]
 mod tests;
 
-pub use plan::{Limit, Plan, Workload, command};
+pub(crate) use plan::{Limit, Plan, Workload, command};
 
 use std::time::Duration;
 

@@ -20,7 +20,7 @@ const VALUE_MAX: u64 = 16 << 20;
 
 /// The requests of the clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Workload {
+pub(crate) enum Workload {
     /// Write keys.
     Put,
     /// Read keys.
@@ -35,7 +35,7 @@ pub enum Workload {
 
 /// When a run ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Limit {
+pub(crate) enum Limit {
     /// After this time.
     Duration(Duration),
     /// After this many requests.
@@ -44,7 +44,7 @@ pub enum Limit {
 
 /// The plan of a run.
 #[derive(Clone, Debug)]
-pub struct Plan {
+pub(crate) struct Plan {
     /// The members; the clients are distributed over them.
     pub members: Vec<Address>,
     /// The requests of the clients.
@@ -73,7 +73,7 @@ impl Workload {
     ];
 
     /// Its name on the command line.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Put => "put",
             Self::Get => "get",
@@ -84,7 +84,7 @@ impl Workload {
     }
 
     /// Whether the keys must exist before the run.
-    pub fn reads(self) -> bool {
+    pub(crate) fn reads(self) -> bool {
         match self {
             Self::Get | Self::QuorumGet | Self::Mixed => true,
             Self::Put | Self::Watch => false,
@@ -93,7 +93,7 @@ impl Workload {
 }
 
 /// The command line.
-pub fn command() -> Command {
+pub(crate) fn command() -> Command {
     let number = |name: &'static str, max: u64| {
         Arg::new(name)
             .long(name)

@@ -28,7 +28,7 @@ use super::terminal::password;
 use super::{Exit, args};
 
 /// The port of a member URL without one.
-pub const PORT: u16 = 4001;
+pub(crate) const PORT: u16 = 4001;
 
 /// The default of `--config`.
 const FILE: &str = "/etc/etcd/client.conf";

@@ -12,7 +12,7 @@ use crate::exit_code::Exit;
 
 /// An output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Output {
+pub(crate) enum Output {
     /// The value alone.
     Simple,
     /// The value, the key and the indices.

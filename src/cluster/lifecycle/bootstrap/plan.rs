@@ -154,7 +154,7 @@ fn count_keys(count: usize) -> String {
 ///
 /// - [`PlanError::OnlySelf`]: a member without data has no other peer than itself.
 /// - [`PlanError::WouldLoseKeys`]: the data directory of such a lone member holds clients' keys.
-pub fn plan_start(state: &LocalState, inputs: &StartInputs<'_>) -> Result<Plan, PlanError> {
+pub(crate) fn plan_start(state: &LocalState, inputs: &StartInputs<'_>) -> Result<Plan, PlanError> {
     let StartInputs {
         own,
         has_token,

@@ -115,7 +115,7 @@ pub const fn to_status(kind: RefusalKind) -> u16 {
 }
 
 /// Returns the kind of refusal with this status; none if no refusal has it.
-pub fn from_status(status: u16) -> Option<RefusalKind> {
+pub(crate) fn from_status(status: u16) -> Option<RefusalKind> {
     const KINDS: [RefusalKind; 9] = [
         RefusalKind::NotLeader,
         RefusalKind::Invalid,
@@ -218,7 +218,7 @@ struct MemberListJson {
 }
 
 /// Encodes the response to a member that was admitted.
-pub fn encode_join_answer(response: &JoinAnswer) -> Vec<u8> {
+pub(crate) fn encode_join_answer(response: &JoinAnswer) -> Vec<u8> {
     let admissions = response.admissions.admissions().iter();
     to_json(&JoinResponseJson {
         cluster: response.cluster.to_string(),
@@ -233,16 +233,11 @@ pub fn encode_join_answer(response: &JoinAnswer) -> Vec<u8> {
     })
 }
 
-/// Decodes the response to the member with the id `asking`.
+/// Decodes the response to the member that `is_asking` accepts.
 ///
 /// # Errors
 ///
 /// [`Malformed`]: it is not the JSON of a response, or [`Malformed::NotListed`].
-pub fn decode_join_answer(body: &[u8], asking: MemberId) -> Result<JoinAnswer, Malformed> {
-    decode_admission(body, |member| member.id == asking)
-}
-
-/// Decodes the response to the member that `is_asking` accepts.
 pub(super) fn decode_admission(
     body: &[u8],
     is_asking: impl Fn(&Member) -> bool,
@@ -261,7 +256,7 @@ pub(super) fn decode_admission(
 }
 
 /// Encodes a refusal for a response on a link. Its status is [`to_status`] of its kind.
-pub fn encode_refusal(refusal: &Refusal) -> Vec<u8> {
+pub(crate) fn encode_refusal(refusal: &Refusal) -> Vec<u8> {
     let leader = if let Refusal::NotLeader { leader } = refusal {
         leader.clone()
     } else {

@@ -82,9 +82,12 @@ fn responses_round_trip() {
         admissions: AdmissionChain::default().admit(cluster, (id, &key), admitted),
     };
     let body = encode_join_answer(&response);
-    assert_eq!(decode_join_answer(&body, id), Ok(response));
+    assert_eq!(
+        decode_admission(&body, |listed| listed.id == id),
+        Ok(response)
+    );
     let other = MemberId::new(1).expect("not zero");
-    let not_listed = decode_join_answer(&body, other);
+    let not_listed = decode_admission(&body, |listed| listed.id == other);
     assert_eq!(not_listed, Err(Malformed::NotListed));
 }
 
@@ -174,7 +177,7 @@ proptest! {
     #[test]
     fn no_bytes_panic(body in proptest::collection::vec(any::<u8>(), 0..200), status: u16) {
         let _ = decode_refusal(status, &body);
-        let _ = decode_join_answer(&body, member().id);
+        let _ = decode_admission(&body, |listed| listed.id == member().id);
         let _ = decode_member_list(&body);
     }
 }

@@ -387,7 +387,7 @@ async fn ask_with_proofs(
 /// # Errors
 ///
 /// [`MemberListError`], except for [`MemberListError::ForeignCluster`].
-pub async fn request_member_list(
+pub(crate) async fn request_member_list(
     tls: &Connector,
     member: &Address,
 ) -> Result<MemberList, MemberListError> {

@@ -23,7 +23,7 @@ use super::response::{Refused, Responder, V2Written, V3Written};
 use super::shared::Shared;
 
 /// Maximum number of pending writes at one member. Further writes are refused with [`Refused::Busy`].
-pub const PENDING_WRITES_MAX: usize = 4096;
+pub(crate) const PENDING_WRITES_MAX: usize = 4096;
 
 /// A guard that briefly delays the member's shutdown, so that its holder can still commit a write.
 pub type StopDelay = watch::Receiver<()>;

@@ -47,7 +47,7 @@ pub use inbound::unauthenticated::{
     Ticket, UnauthenticatedConnections, UnauthenticatedConnections as Unproved,
 };
 pub use outbound::peer::redial_interval;
-pub use outbound::peers::{Peers, report_refusals};
+pub use outbound::peers::Peers;
 pub use snapshot::files as snapshot_files;
 pub use snapshot::transfer::{OpenSnapshot, ReceiveSnapshot, SnapshotBody};
 pub use stats::Stats;
@@ -190,6 +190,8 @@ pub enum Report {
     Received(Received),
     /// A peer could not be reached, or messages to it were dropped; reported for each failed attempt.
     Unreachable(MemberId),
+    /// The host of a peer has refused a connection, so no process listens on its port. `Unreachable` follows.
+    ConnectionRefused(MemberId),
     /// A peer opened a link and named its peer URL, which may differ from the one in the member list.
     AddressChanged {
         /// The peer.

@@ -22,9 +22,6 @@ pub mod snapshot;
 #[cfg(test)]
 mod tests;
 
-pub use self::data_dir::notes;
-pub use self::identity::{credentials, successor};
-pub use self::log::{batch, entry, intact, recover};
 pub use data_dir::foreign::find_replaced;
 pub use data_dir::notes::{
     ENROLMENT_FILE, Note, load_enrolment, load_statuses, save_enrolment, save_statuses,
@@ -34,18 +31,18 @@ pub(crate) use disk::presence::{Presence, Vanished};
 pub use disk::real_disk::{RealDisk, RealFile};
 pub use disk::{Disk, DiskFile};
 pub use error::StorageError;
-pub use identity::credentials::{Credentials, KEY_VERSION};
+pub use identity::credentials::Credentials;
 pub use identity::successor::Successor;
-pub use identity::{Founding, Identity, MEMBER_VERSION};
+pub use identity::{Founding, Identity};
 pub use log::batch::{Batch, ENTRY_BYTES_MAX};
 pub use log::entry::{Configuration, Entry, EntryKind, HardState, SnapshotMeta};
-pub use log::intact::{Intact, read_intact, read_intact_log};
-pub use log::preallocated::PREALLOCATED_MAX;
+pub use log::intact::read_intact_log;
+pub use log::recover;
 pub use log::recover::{Dropped, Recovered};
-pub use log::segment::LOG_VERSION;
 pub use log::{LogOptions, SEGMENT_BYTES, Wal};
+pub(crate) use snapshot::snapshot_file::encode_snapshot;
 pub use snapshot::snapshot_file::{
-    InvalidSnapshot, ReadError, decode_snapshot, encode_snapshot, peek_snapshot, read_snapshot,
+    InvalidSnapshot, ReadError, decode_snapshot, peek_snapshot, read_snapshot,
 };
 pub use snapshot::{
     SNAPSHOT_VERSION, Snapshot, SnapshotWriter, remove_old_snapshots, write_snapshot,

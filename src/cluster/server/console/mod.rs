@@ -7,13 +7,13 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 /// The content security policy of the page.
-pub const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
+pub(crate) const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
      img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
      require-trusted-types-for 'script'; trusted-types 'none'";
 
 /// A file of the console.
 #[derive(Debug)]
-pub struct File {
+pub(crate) struct File {
     name: &'static str,
     /// Its content type.
     pub content_type: &'static str,
@@ -91,7 +91,7 @@ static FILES: &[File] = &[
 
 impl File {
     /// The file with this name; the empty name is the page itself.
-    pub fn find(name: &str) -> Option<&'static Self> {
+    pub(crate) fn find(name: &str) -> Option<&'static Self> {
         let name = if name.is_empty() { "index.html" } else { name };
         FILES.iter().find(|file| file.name == name)
     }
@@ -106,7 +106,7 @@ impl File {
 
 /// Whether a client with this `Accept` header prefers a page for people: it names `text/html`, and no other type
 /// with a higher weight. `*/*` alone, which most programs send, does not name it.
-pub fn prefers_html(accept: &str) -> bool {
+pub(crate) fn prefers_html(accept: &str) -> bool {
     let (mut html, mut other) = (0.0, 0.0_f32);
     for range in accept.split(',') {
         let mut parts = range.split(';').map(str::trim);

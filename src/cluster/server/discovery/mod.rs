@@ -34,7 +34,7 @@ use backend::Backend;
 pub use program::{is_requested, main};
 
 /// The lifetime of a token without a registration.
-pub const TOKEN_TTL: Duration = Duration::from_secs(30 * 24 * 3600);
+pub(crate) const TOKEN_TTL: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// The running service.
 pub struct Service {

@@ -6,14 +6,14 @@
 //!
 //! `v3` takes the requests of the gateway and of gRPC. Plain requests of HTTP/2 join the same path in `conn/http2_requests`.
 
-pub mod admin;
+pub(crate) mod admin;
 mod auth;
 mod conn;
 mod endpoint;
 mod http1;
 mod local;
 mod ops;
-pub mod port;
+pub(crate) mod port;
 pub(crate) mod proxy;
 mod renewals;
 pub(crate) mod reply;
@@ -32,42 +32,34 @@ use hyper::body::Incoming;
 use hyper::{Method, Request};
 use jiff::Timestamp;
 
-pub use self::admin::peer;
-pub use self::v2::{auth_requests, json, multipart, params};
-pub use admin::peer::PeerPages;
+pub(crate) use admin::peer::PeerPages;
 pub use auth::cors::Cors;
 pub use auth::hosts::AllowedHosts;
-pub use conn::activity::{HEAD_TIME_MAX, STREAM_STALL_MAX};
-pub use conn::interrupts::GRACE;
 pub use conn::policy::{ConnectionPolicy, PeerNames};
-pub use conn::protocols::Protocols;
-pub use conn::serve::{serve, serve_connection};
+pub(crate) use conn::protocols::Protocols;
+pub(crate) use conn::serve::serve;
+pub use conn::serve::serve_connection;
 pub use conn::source::Source;
-pub use conn::threads::ClientThreads as Lanes;
-pub use conn::unix::serve_unix;
+pub(crate) use conn::threads::ClientThreads;
 pub use endpoint::{Endpoint, ServicePages};
 pub use http1::body::{Body, has_long_query};
-pub use http1::head::{HEADER_BYTES_MAX, REQUEST_LINE_BYTES_MAX};
-pub use ops::server_metrics::ServerMetrics;
-pub use port::Port;
-pub use route::clean;
-pub use standby::StandbyPages;
-pub use starting::starting;
+pub(crate) use ops::server_metrics::ServerMetrics;
+pub(crate) use port::Port;
+pub(crate) use route::clean;
+pub(crate) use standby::StandbyPages;
+pub(crate) use starting::starting;
 
 pub(crate) use auth::audience::Audience;
 pub(crate) use conn::listener::ListenerOptions;
-pub(crate) use conn::serve::serve_listeners;
-pub(crate) use conn::unix::serve_unix_with;
+pub(crate) use conn::unix::serve_unix;
 pub(crate) use takeover::taking_over;
 
 use oxetcd_base::access::{Need, Principal};
 use oxetcd_base::cluster::{ClusterId, MemberId, Refusal};
 use oxetcd_fleet::report::FLEET_PATH;
 use oxetcd_lifecycle::membership::admin::Administration;
-use oxetcd_replication::consensus::Handle;
 use oxetcd_replication::consensus::authorship::AUTHOR;
 use oxetcd_replication::transport::Stats;
-use oxetcd_system::config::V3Limits;
 use oxetcd_system::net::tls::Connector;
 
 use crate::service::Service;
@@ -84,7 +76,7 @@ pub struct Limits {
     /// connection is closed. Does not apply to watches.
     pub read: Duration,
     /// Timeout for writing to a client that does not read; zero for none. When it expires, the connection is
-    /// closed. A v2 watch has [`STREAM_STALL_MAX`] instead.
+    /// closed. A v2 watch has [`STREAM_STALL_MAX`](conn::activity::STREAM_STALL_MAX) instead.
     pub write: Duration,
     /// Maximum length of a value, in bytes; a longer one gets status 413.
     pub value_bytes: usize,
@@ -124,9 +116,6 @@ pub struct ApiState {
     renewals: renewals::RenewalBatcher<v2::renewals::RenewingCaller>,
 }
 
-/// An alias of [`ApiState`].
-pub type Pages = ApiState;
-
 impl Default for Limits {
     /// Returns the defaults: five minutes as in 0.4.6, values of 10 MiB.
     fn default() -> Self {
@@ -139,20 +128,8 @@ impl Default for Limits {
 }
 
 impl ApiState {
-    /// Creates the state of the member behind `handle`. Watches end with the stop signal of `policy`.
-    pub fn new(
-        handle: Handle,
-        member: MemberDescription,
-        administration: Administration,
-        policy: ConnectionPolicy,
-    ) -> Arc<Self> {
-        let service = Service::new(handle, V3Limits::default());
-        service.connect_coordinator(&administration);
-        Self::with_service(service, member, administration, policy)
-    }
-
-    /// Creates the state as [`ApiState::new`] does, with a service that has other limits.
-    pub(crate) fn with_service(
+    /// Creates the state of the member behind `service`. Watches end with the stop signal of `policy`.
+    pub(crate) fn new(
         service: Arc<Service>,
         member: MemberDescription,
         administration: Administration,
@@ -396,7 +373,7 @@ impl ApiState {
             route,
             Route::Auth(_) | Route::History(_) | Route::Site(_) | Route::LockQueue
         ) || matches!(route, Route::Backup)
-            && !params::has_pair(request.uri().query(), "local=true")
+            && !v2::params::has_pair(request.uri().query(), "local=true")
             || changes_cluster;
         if !needs_latest {
             return Ok(());

@@ -114,7 +114,7 @@ pub(super) enum Route<'a> {
 /// # Errors
 ///
 /// [`Rejection::Form`]: an invalid percent escape, the decoded path is not UTF-8, or `..` follows a name with `#`.
-pub fn clean(raw: &str) -> Result<Cow<'_, str>, Rejection> {
+pub(crate) fn clean(raw: &str) -> Result<Cow<'_, str>, Rejection> {
     let path = if raw.contains('%') {
         let decoded = String::from_utf8(percent_decode(raw.as_bytes())?);
         let decoded = decoded.map_err(|_| Rejection::Form("the path is not UTF-8".to_owned()))?;

@@ -11,7 +11,7 @@ use super::reply::{self, Reply};
 use super::{ConnectionPolicy, Endpoint, route};
 
 /// Returns the handler of the monitoring port until there is a member or a standby.
-pub fn starting(policy: ConnectionPolicy) -> Endpoint {
+pub(crate) fn starting(policy: ConnectionPolicy) -> Endpoint {
     let shared = policy.clone();
     Endpoint::Service(
         Arc::new(policy),

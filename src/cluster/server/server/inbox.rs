@@ -40,6 +40,7 @@ pub(super) fn inbox(inputs: InputSender, disk: RealDisk, limits: HistoryLimits) 
                 DriverInput::Message(message, Some(reservation))
             }
             Report::Unreachable(member) => DriverInput::Unreachable(member),
+            Report::ConnectionRefused(member) => DriverInput::ConnectionRefused(member),
             Report::AddressChanged { from, peer_url } => {
                 DriverInput::AddressChanged(from, peer_url)
             }

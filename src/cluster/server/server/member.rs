@@ -25,7 +25,7 @@ use oxetcd_replication::consensus::driver::SaveSnapshot;
 use oxetcd_replication::consensus::{End, Handle, Running, Settings, Start};
 use oxetcd_replication::transport::{
     CurrentLeader, Handlers, Inbox, IsLeader, KnownMembers, Listener, Local, Peers, Stats,
-    report_refusals, snapshot_files,
+    snapshot_files,
 };
 use oxetcd_replication::wal::{
     DataDir, EntryKind, Note, RealDisk, StorageError, random_number, write_snapshot,
@@ -43,7 +43,7 @@ use super::moved_members::Search;
 use super::other_clusters::OtherClusters;
 use super::port_setup::connection_policy;
 use super::reporting::keep_statuses;
-use crate::http::{Endpoint, MemberDescription, Pages, PeerPages, Port, ServerMetrics};
+use crate::http::{ApiState, Endpoint, MemberDescription, PeerPages, Port, ServerMetrics};
 use crate::service::Service;
 
 /// The polling interval while waiting for a log entry to be applied.
@@ -80,7 +80,7 @@ pub(super) struct Member {
     announcing: Option<JoinHandle<Result<(), Refusal>>>,
     /// Whether the member's data is of a cluster version that serves.
     is_migrated: watch::Receiver<bool>,
-    pages: Arc<Pages>,
+    pages: Arc<ApiState>,
     /// The state needed to enable access control under managed TLS. Clients are not served until
     /// access control is enabled.
     managed: Option<(ManagedTls, Arc<Service>)>,
@@ -145,7 +145,6 @@ impl Member {
         let inbox = inbox(inputs.clone(), disk.clone(), to_history_limits(config));
         let known = KnownMembers::new(start.removed_ids());
         let mut peers = peers(&local, &known, thread, &inbox, &disk, &stats);
-        report_refusals(&mut peers, inputs.clone());
         peers.set_members(&members);
 
         let membership = Membership::new(cluster, handle.clone(), local.clone(), known.clone());
@@ -225,7 +224,7 @@ impl Member {
 
         Ok(Self {
             managed: managed.map(|managed| (managed, service.clone())),
-            pages: Pages::with_service(service, description, administration, policy),
+            pages: ApiState::new(service, description, administration, policy),
             running,
             handle,
             listener,

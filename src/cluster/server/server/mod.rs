@@ -11,7 +11,7 @@
 //! - [`daemon`] adds signal handling and systemd notifications.
 
 pub(crate) mod audiences;
-pub mod daemon;
+pub(crate) mod daemon;
 mod damage;
 mod disk_watch;
 mod dry_run;
@@ -31,7 +31,7 @@ mod program;
 mod proxy;
 mod rejoin;
 mod reporting;
-pub mod standby;
+pub(crate) mod standby;
 mod tls;
 mod unix_socket;
 
@@ -57,7 +57,7 @@ use oxetcd_system::host::Failure;
 use oxetcd_system::host::systemd::{self, Sockets};
 use oxetcd_system::net::RuntimeThread;
 
-use crate::http::{self, Endpoint, Lanes, ServerMetrics};
+use crate::http::{self, ClientThreads, Endpoint, ServerMetrics};
 pub(crate) use embedded::Embedded;
 use exposure::warn_of_public_ports;
 use member::{Member, MemberEvent};
@@ -65,7 +65,7 @@ use port_setup::{connection_policy, log_addresses, reserve_ports, warn_if_closed
 pub(crate) use ports::Port;
 pub use program::main;
 use standby::Standby;
-pub use tls::Tls;
+pub(crate) use tls::Tls;
 
 /// A running daemon, which owns the listening ports and acts as either a member or a standby.
 pub struct Server {
@@ -136,7 +136,7 @@ impl Server {
 
         let not_started = |error| format!("cannot start a thread: {error}");
         let thread = RuntimeThread::start("peers").map_err(not_started)?;
-        let lanes = Some(Arc::new(Lanes::start().map_err(not_started)?));
+        let lanes = Some(Arc::new(ClientThreads::start().map_err(not_started)?));
         let (client, mut peer) = reserve_ports(&config, sockets, &tls, &thread, lanes).await?;
         let socket = config.unix_socket.as_ref().map(unix_socket::open);
         let mut client = client.with_socket(socket.transpose()?);

@@ -20,7 +20,8 @@ use super::audiences;
 use super::ports::{Port, PortError};
 use super::tls::Tls;
 use crate::http::{
-    AllowedHosts, ConnectionPolicy, Cors, Lanes, Limits, PeerNames, Protocols, ServerMetrics,
+    AllowedHosts, ClientThreads, ConnectionPolicy, Cors, Limits, PeerNames, Protocols,
+    ServerMetrics,
 };
 
 pub(super) fn log_addresses(config: &MemberConfig, (client, peer): &(String, String)) {
@@ -80,7 +81,7 @@ pub(super) async fn reserve_ports(
     sockets: Sockets,
     tls: &Tls,
     thread: &RuntimeThread,
-    lanes: Option<Arc<Lanes>>,
+    lanes: Option<Arc<ClientThreads>>,
 ) -> Result<(Port, Port), PortError> {
     let client_runtime = Handle::current();
     let peer_runtime = thread.runtime().clone();

@@ -396,17 +396,11 @@ impl Port {
         let serving = self.runtime.spawn(async move {
             let at_socket = async {
                 if let Some(socket) = socket {
-                    http::serve_unix_with(
-                        socket,
-                        endpoints.clone(),
-                        budget.clone(),
-                        socket_options,
-                    )
-                    .await;
+                    http::serve_unix(socket, endpoints.clone(), budget.clone(), socket_options)
+                        .await;
                 }
             };
-            let at_port =
-                http::serve_listeners(listeners, endpoints.clone(), protocols, budget.clone());
+            let at_port = http::serve(listeners, endpoints.clone(), protocols, budget.clone());
             tokio::join!(at_port, at_socket);
         });
         self.state = State::Open(endpoint_sender, serving);

@@ -30,7 +30,7 @@ const LEADERLESS_INTERVAL: Duration = Duration::from_millis(250);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A host that redirects clients to the leader while it waits for a free slot in the cluster.
-pub struct Standby {
+pub(crate) struct Standby {
     /// The state needed to join the cluster. `None` once the standby has been admitted.
     prepared: Option<Box<PreparedStandby>>,
     leader: watch::Sender<Option<Member>>,
@@ -50,7 +50,7 @@ enum SyncError {
 
 impl Standby {
     /// Creates a running standby. `stop` must be the sending half of the channel `policy.stop`.
-    pub fn new(
+    pub(crate) fn new(
         prepared: Box<PreparedStandby>,
         policy: ConnectionPolicy,
         stop: watch::Sender<bool>,
@@ -95,7 +95,7 @@ impl Standby {
     }
 
     /// Subscribes to the standby's view of the current leader.
-    pub fn leader(&self) -> watch::Receiver<Option<Member>> {
+    pub(crate) fn leader(&self) -> watch::Receiver<Option<Member>> {
         self.leader.subscribe()
     }
 

@@ -7,7 +7,7 @@ use super::super::{Action, Event, Store};
 use crate::state::counters::Counter;
 
 /// Maximum number of expired nodes that one log entry removes. The leader proposes further entries for the rest.
-pub const EXPIRE_MAX: usize = 1000;
+pub(crate) const EXPIRE_MAX: usize = 1000;
 
 impl Store {
     /// Removes up to `EXPIRE_MAX` nodes whose deadline has passed, the earliest first. Each removal

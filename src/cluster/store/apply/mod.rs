@@ -20,7 +20,7 @@ mod version;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use expire::EXPIRE_MAX;
+pub(crate) use expire::EXPIRE_MAX;
 
 use oxetcd_base::access::Author;
 

@@ -96,7 +96,6 @@ impl Store {
     }
 
     /// Returns the v3 keys, including the old versions that compaction has not freed.
-    #[doc(hidden)]
     pub fn keyspace(&self) -> &Keyspace {
         &self.v3.keyspace
     }

@@ -8,7 +8,7 @@ pub const PATH_BYTES_MAX: usize = 4096;
 
 /// The maximum number of slash-separated components in a key. Exceeding it gives
 /// [`PathError::TooDeep`].
-pub const PATH_LEVELS_MAX: usize = 128;
+pub(crate) const PATH_LEVELS_MAX: usize = 128;
 
 /// A normalized, absolute key such as `/a/b`, or `/` for the root. It has no trailing slash, and no
 /// empty, `.` or `..` components.

@@ -4,7 +4,7 @@ use crate::transaction::Operation;
 use crate::{Command, Path};
 
 /// The directory of the members' addresses: one key per member, by name.
-pub const MACHINES: &str = "/_etcd/machines";
+pub(crate) const MACHINES: &str = "/_etcd/machines";
 
 /// The key that holds the cluster's settings as JSON. Clients change them through
 /// `/v2/admin/config`, and cannot write the key directly.

@@ -10,7 +10,7 @@ use super::key::{self, MemberKey, PublicKey, Signature};
 use super::{ClusterId, MemberId, hex};
 
 /// The most admissions in a chain; the oldest are dropped. A member that lags further behind joins again.
-pub const ADMISSIONS_MAX: usize = 32;
+pub(crate) const ADMISSIONS_MAX: usize = 32;
 
 /// The domain separation label of these signatures.
 const LABEL: &[u8] = b"oxetcd admission 1";

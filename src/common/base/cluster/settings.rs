@@ -6,13 +6,13 @@ use std::time::Duration;
 use serde_json::{Map, Value};
 
 /// The smallest active size.
-pub const ACTIVE_SIZE_MIN: u64 = 3;
+pub(crate) const ACTIVE_SIZE_MIN: u64 = 3;
 
 /// The shortest remove delay, in seconds.
-pub const REMOVE_DELAY_MIN: f64 = 2.0;
+pub(crate) const REMOVE_DELAY_MIN: f64 = 2.0;
 
 /// The shortest sync interval, in seconds.
-pub const SYNC_INTERVAL_MIN: f64 = 1.0;
+pub(crate) const SYNC_INTERVAL_MIN: f64 = 1.0;
 
 /// Numbers from this one on are written with an exponent, as by Go's JSON encoder.
 const PLAIN_MAX: f64 = 1e21;

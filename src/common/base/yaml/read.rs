@@ -54,7 +54,7 @@ impl Unreadable {
     }
 }
 
-/// The tags of scalars as they are written, by position. The released [`Node`] has no field for them.
+/// The tags of scalars as they are written, by position.
 pub type ScalarTags = BTreeMap<Position, String>;
 
 /// The entry in [`ScalarTags`] for an untagged scalar in a list or a mapping that is tagged `!unsafe`.

@@ -6,8 +6,6 @@ use std::time::Duration;
 
 use tracing::warn;
 
-pub use self::spawn_purge_thread as return_freed;
-
 /// Interval at which memory is returned. The allocator keeps freed memory for at least a second, for reuse.
 const INTERVAL: Duration = Duration::from_secs(10);
 

@@ -59,7 +59,7 @@ impl From<ConnectError> for io::Error {
     }
 }
 
-/// A connection of any kind. The released [`Stream`] has no variant for TLS over a unix socket.
+/// A connection of any kind. [`Stream`] has no variant for TLS over a unix socket.
 pub trait Duplex: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Sync + Unpin> Duplex for S {}

@@ -31,7 +31,7 @@ use super::tls::{Error, Prepared, Trust, client_config, server_config, with_time
 use crate::config::{TlsFiles, TlsPolicy};
 
 /// The application protocol of a link, in every version of the peer protocol.
-pub const PROTOCOL: &[u8] = b"oxetcd-peer";
+pub(crate) const PROTOCOL: &[u8] = b"oxetcd-peer";
 
 /// The first byte of a TLS handshake. No HTTP request begins with it.
 pub const HANDSHAKE_BYTE: u8 = 0x16;

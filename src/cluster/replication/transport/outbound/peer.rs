@@ -17,7 +17,6 @@ use oxetcd_system::host::log_limit::RepeatFilter;
 
 use super::queue::Queue;
 use crate::consensus::message::Body;
-use crate::consensus::{DriverInput, InputSender};
 use crate::transport::handshake::dial::{DialError, Target, dial};
 use crate::transport::handshake::version::ask_version;
 use crate::transport::http::Failure;
@@ -63,7 +62,6 @@ pub(in crate::transport) struct Peer {
     target: watch::Receiver<Target>,
     queue: Queue,
     inbox: Inbox,
-    refusals: Option<InputSender>,
     stats: Arc<Stats>,
     last_warning: RepeatFilter,
     /// The end of [`FIRST_CONNECTION_GRACE`]; none once it has passed, or the peer has accepted a connection.
@@ -100,7 +98,6 @@ impl Peer {
         target: watch::Receiver<Target>,
         queue: Queue,
         inbox: Inbox,
-        refusals: Option<InputSender>,
         stats: Arc<Stats>,
     ) -> Self {
         Self {
@@ -109,7 +106,6 @@ impl Peer {
             target,
             queue,
             inbox,
-            refusals,
             stats,
             last_warning: RepeatFilter::default(),
             grace_until: Some(Instant::now() + FIRST_CONNECTION_GRACE),
@@ -197,10 +193,8 @@ impl Peer {
     fn report_if_refused(&self, error: &DialError) {
         if let DialError::Failed(Failure::Unreachable(cause)) = error
             && cause.kind() == ErrorKind::ConnectionRefused
-            && let Some(driver) = &self.refusals
         {
-            // Ignore a send error, which only means that the driver has already stopped.
-            let _ = driver.send(DriverInput::ConnectionRefused(self.id));
+            (self.inbox)(Report::ConnectionRefused(self.id));
         }
     }
 

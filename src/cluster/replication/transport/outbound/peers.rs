@@ -14,7 +14,6 @@ use oxetcd_base::cluster::{Member, MemberId, PublicKey, peer_address};
 
 use super::peer::Peer;
 use super::queue::{self, Sender};
-use crate::consensus::InputSender;
 use crate::consensus::driver::outbox::Outbox;
 use crate::consensus::message::{Body, Message, RaftKind};
 use crate::transport::handshake::dial::Target;
@@ -31,17 +30,9 @@ pub struct Peers {
     known: Arc<KnownMembers>,
     runtime: Handle,
     inbox: Inbox,
-    refusals: Option<InputSender>,
     open: OpenSnapshot,
     stats: Arc<Stats>,
     routes: HashMap<MemberId, Route>,
-}
-
-/// Makes the peers that are set from now on tell `driver` of each connection that their host refuses.
-///
-/// [`Peers`] and [`Report`] are released, so they cannot gain a method or a variant for this.
-pub fn report_refusals(peers: &mut Peers, driver: InputSender) {
-    peers.refusals = Some(driver);
 }
 
 /// The queue and the tasks of one peer.
@@ -78,7 +69,6 @@ impl Peers {
             known,
             runtime,
             inbox,
-            refusals: None,
             open,
             stats,
             routes: HashMap::new(),
@@ -130,7 +120,6 @@ impl Peers {
             target,
             waiting,
             self.inbox.clone(),
-            self.refusals.clone(),
             self.stats.clone(),
         );
         self.runtime.spawn(peer.run());

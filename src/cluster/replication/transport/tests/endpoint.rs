@@ -171,6 +171,7 @@ impl Endpoint {
             match self.report().await {
                 Report::Received(received) => return received,
                 Report::Unreachable(_)
+                | Report::ConnectionRefused(_)
                 | Report::AddressChanged { .. }
                 | Report::Removed(_)
                 | Report::IsCopy { .. }

@@ -123,6 +123,7 @@ async fn a_removed_member_learns_of_its_removal() {
         match one.report().await {
             Report::Removed(by) => break assert_eq!(by, two.local.id),
             Report::Unreachable(_)
+            | Report::ConnectionRefused(_)
             | Report::IsCopy { .. }
             | Report::SnapshotDamaged(_)
             | Report::AddressChanged { .. }
@@ -144,6 +145,7 @@ async fn an_unreachable_peer_is_reported() {
     let mut nonsense = two.member();
     nonsense.peer_url = "not a url".to_owned();
     one.peers.set_members(&[gone]);
+    assert!(matches!(one.report().await, Report::ConnectionRefused(_)));
     assert!(matches!(one.report().await, Report::Unreachable(id) if id == two.local.id));
     for index in 1..5000 {
         one.send(&two, append(index, 100_000));
@@ -157,8 +159,6 @@ async fn an_unreachable_peer_is_reported() {
 #[tokio::test]
 async fn only_a_closed_port_is_reported_as_a_refusal() {
     let (mut one, two) = (Endpoint::new(7, 1).await, Endpoint::new(7, 2).await);
-    let (driver, mut inputs) = tokio::sync::mpsc::unbounded_channel();
-    crate::transport::report_refusals(&mut one.peers, driver);
 
     // This port accepts a connection, and closes it at once.
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0")
@@ -169,14 +169,16 @@ async fn only_a_closed_port_is_reported_as_a_refusal() {
     one.peers.set_members(&[peer.clone()]);
     drop(listener.accept().await);
     assert!(matches!(one.report().await, Report::Unreachable(_)));
-    assert!(inputs.is_empty());
 
     peer.peer_url = format!("http://{}", oxetcd_testing::ports::free_ports(1)[0]);
     one.peers.set_members(&[peer]);
-    let input = inputs.recv().await;
-    assert!(
-        matches!(input, Some(crate::consensus::DriverInput::ConnectionRefused(id)) if id == two.local.id)
-    );
+    loop {
+        let report = one.report().await;
+        if let Report::ConnectionRefused(id) = report {
+            break assert_eq!(id, two.local.id);
+        }
+        assert!(matches!(report, Report::Unreachable(_)));
+    }
 }
 
 /// A driver that is stuck stops its peers from filling the memory, and no message is lost.

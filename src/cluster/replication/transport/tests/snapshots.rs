@@ -46,6 +46,7 @@ async fn outcome(end: &mut Endpoint) -> (u64, bool) {
             } => return (index, delivered),
             Report::Received(_)
             | Report::Unreachable(_)
+            | Report::ConnectionRefused(_)
             | Report::AddressChanged { .. }
             | Report::Removed(_)
             | Report::IsCopy { .. }

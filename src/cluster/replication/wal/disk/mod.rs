@@ -65,7 +65,6 @@ pub trait Disk: Clone + Send + 'static {
     /// # Errors
     ///
     /// An I/O error.
-    #[doc(hidden)]
     fn locate(&self, _name: &str, _file: &Self::File) -> io::Result<Option<Location>> {
         Ok(None)
     }

@@ -162,7 +162,7 @@ fn overwrite<D: Disk>(disk: &D, name: &str, text: &str) -> io::Result<()> {
 
     let length = text.len() as u64;
     if file.length()? > length {
-        // `DiskFile` is a released trait without truncation, so go through the file system.
+        // `DiskFile` has no truncation, so go through the file system.
         let location = disk.locate(name, &file)?;
         location
             .ok_or(io::ErrorKind::Unsupported)?

@@ -34,7 +34,7 @@ pub(crate) const KEY_FILE_NEXT: &str = "key.tmp";
 const KEY_FILE_MAGIC: &str = "oxetcd key ";
 
 /// The version of the key file this program writes, and the latest it reads.
-pub const KEY_VERSION: u32 = 1;
+pub(crate) const KEY_VERSION: u32 = 1;
 
 const FILE: TwoCopies = TwoCopies {
     names: [KEY_FILE, KEY_FILE_COPY],

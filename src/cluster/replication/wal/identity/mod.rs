@@ -36,7 +36,7 @@ pub(super) const MEMBER_FILE_NEXT: &str = "member.tmp";
 pub(super) const MEMBER_FILE_MAGIC: &str = "oxetcd member ";
 
 /// The version of the member file this program writes, and the latest it reads.
-pub const MEMBER_VERSION: u32 = 1;
+pub(crate) const MEMBER_VERSION: u32 = 1;
 
 const FILE: TwoCopies = TwoCopies {
     names: [MEMBER_FILE, MEMBER_FILE_COPY],

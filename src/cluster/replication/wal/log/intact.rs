@@ -5,39 +5,14 @@ use super::recover::{Replay, first_of_run, segments};
 use super::segment::Segment;
 use crate::wal::disk::Disk;
 use crate::wal::error::StorageError;
-use crate::wal::snapshot::{Snapshot, read_checked_meta, snapshots};
+use crate::wal::snapshot::{read_checked_meta, snapshots};
 
-/// The readable part of a damaged log.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Intact {
-    /// The latest snapshot whose file is whole.
-    pub snapshot: SnapshotMeta,
-    /// Its image.
-    pub image: Vec<u8>,
-    /// The entries after it, without gaps, up to the damage.
-    pub entries: Vec<Entry>,
-    /// Term, vote and commit index before the damage.
-    pub hard_state: HardState,
-}
-
-/// Read what is intact. None without a snapshot that can be read: then nothing is certain.
+/// Reads the latest whole snapshot's metadata, and the hard state and the entries after it, up to the damage. Returns
+/// `None` without a snapshot that can be read: then nothing is certain.
 ///
 /// # Errors
 ///
 /// [`StorageError::Io`]: the disk failed.
-pub fn read_intact<D: Disk>(disk: &D) -> Result<Option<Intact>, StorageError> {
-    let Some((snapshot, hard_state, entries)) = read_intact_log(disk)? else {
-        return Ok(None);
-    };
-    Ok(Some(Intact {
-        image: Snapshot::open(disk, &snapshot)?.image()?,
-        snapshot,
-        entries,
-        hard_state,
-    }))
-}
-
-/// Reads what [`read_intact`] does, except the image.
 pub fn read_intact_log<D: Disk>(
     disk: &D,
 ) -> Result<Option<(SnapshotMeta, HardState, Vec<Entry>)>, StorageError> {

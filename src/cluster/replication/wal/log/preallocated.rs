@@ -10,7 +10,7 @@ use super::segment::FOLDER;
 use crate::wal::disk::{Disk, DiskFile, is_full, remove_if_there};
 
 /// The number of spare files; further ones are removed.
-pub const PREALLOCATED_MAX: usize = 2;
+pub(crate) const PREALLOCATED_MAX: usize = 2;
 
 /// The fewest zeros written in one step, in bytes.
 const FILL_BYTES_MIN: u64 = 256 << 10;

@@ -24,7 +24,7 @@ use crate::wal::error::StorageError;
 pub(crate) const FOLDER: &str = "wal";
 
 /// The version of segments and records this program writes, and the latest it reads.
-pub const LOG_VERSION: u32 = 1;
+pub(crate) const LOG_VERSION: u32 = 1;
 
 /// The longest segment read, in bytes; a longer one is damage.
 pub(crate) const SEGMENT_BYTES_MAX: u64 = (PAYLOAD_BYTES_MAX as u64) * 2;

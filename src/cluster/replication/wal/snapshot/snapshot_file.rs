@@ -44,7 +44,7 @@ pub enum ReadError<E> {
 }
 
 /// The file of a snapshot, in pieces.
-pub fn encode_snapshot(
+pub(crate) fn encode_snapshot(
     meta: &SnapshotMeta,
     image: impl Iterator<Item = Bytes>,
 ) -> impl Iterator<Item = Bytes> {

@@ -2,7 +2,9 @@
 
 use super::model::{Model, any_batch, meta_of, write_snapshot};
 use crate::wal::simulated::{Random, SimDisk};
-use crate::wal::{Batch, Entry, EntryKind, HardState, LogOptions, StorageError, Wal, read_intact};
+use crate::wal::{
+    Batch, Entry, EntryKind, HardState, LogOptions, StorageError, Wal, read_intact_log,
+};
 
 fn options(seed: u64) -> LogOptions {
     LogOptions {
@@ -89,11 +91,11 @@ fn what_is_before_the_damage_is_intact() {
             }
         }
         assert!(open(&copy).is_err(), "{number}");
-        let intact = read_intact(&copy)
+        let (snapshot, _, entries) = read_intact_log(&copy)
             .expect("a good disk")
             .expect("a snapshot");
-        assert_eq!(intact.snapshot, meta_of(20, 1));
-        assert_eq!(intact.entries, (21..number).map(entry).collect::<Vec<_>>());
+        assert_eq!(snapshot, meta_of(20, 1));
+        assert_eq!(entries, (21..number).map(entry).collect::<Vec<_>>());
     }
 }
 

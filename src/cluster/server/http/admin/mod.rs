@@ -1,7 +1,7 @@
 //! The peer port's endpoints for operators: this member's name and addresses, and the administration of members and
 //! settings.
 
-pub mod peer;
+pub(crate) mod peer;
 
 use bytes::Bytes;
 use hyper::Method;

@@ -28,6 +28,6 @@ impl PeerPages {
 }
 
 /// Returns the response with the member list.
-pub fn member_list_page(list: &MemberList) -> Response<Body> {
+pub(crate) fn member_list_page(list: &MemberList) -> Response<Body> {
     reply::json(api::encode_member_list(list))
 }

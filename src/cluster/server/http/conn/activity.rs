@@ -14,10 +14,10 @@ use crate::http::Limits;
 
 /// Timeout for the head of a request, from its first byte to its last; a shorter -http-read-timeout applies
 /// instead.
-pub const HEAD_TIME_MAX: Duration = Duration::from_secs(30);
+pub(crate) const HEAD_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// Timeout for a client of a watch that does not read, once all buffers are full.
-pub const STREAM_STALL_MAX: Duration = Duration::from_secs(300);
+pub(crate) const STREAM_STALL_MAX: Duration = Duration::from_secs(300);
 
 /// The longest interval between the checks of a connection. A timeout can be late by 1.2 intervals.
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(5);

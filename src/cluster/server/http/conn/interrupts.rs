@@ -11,7 +11,7 @@ use super::activity::{Activity, IdleEvent};
 use crate::http::Limits;
 
 /// Time for which requests may still take when the server stops; then their connections are closed.
-pub const GRACE: Duration = Duration::from_secs(1);
+pub(crate) const GRACE: Duration = Duration::from_secs(1);
 
 /// An interruption of a connection that its client keeps open.
 #[derive(Clone, Copy)]

@@ -21,7 +21,7 @@ use super::threads::ClientThreads;
 
 /// The protocols of a port.
 #[derive(Clone, Default)]
-pub struct Protocols {
+pub(crate) struct Protocols {
     /// The TLS of HTTP connections; none for plain HTTP.
     pub tls: Option<Acceptor>,
     /// Takes the links; none at other ports than the peer port.

@@ -48,25 +48,12 @@ use crate::http::{Endpoint, ListenerOptions, Source};
 /// that disappeared must not accumulate.
 const KEEPALIVE: Duration = Duration::from_secs(30);
 
-/// Serves the current value of `endpoints` at all `listeners`; a connection keeps the one it was accepted with. When the
+/// Serves the current value of `endpoints` at all `listeners`, each with its options; a connection keeps the one it was accepted with. When the
 /// sender is dropped, no connection is accepted any more, and the function returns when the last request has ended: at most
 /// [`GRACE`] after the stop signal of the last endpoint. No more connections are served at once than `budget` allows;
 /// further ones wait, or are closed if too many are from one address. `protocols` says what is spoken at the port. At the
 /// peer port, connections that are not of members never keep members out: an old one is closed for a new one.
-pub async fn serve(
-    listeners: Vec<TcpListener>,
-    endpoints: watch::Receiver<Endpoint>,
-    protocols: Protocols,
-    budget: Arc<Budget>,
-) {
-    let listeners = listeners
-        .into_iter()
-        .map(|listener| (listener, ListenerOptions::default()));
-    serve_listeners(listeners.collect(), endpoints, protocols, budget).await;
-}
-
-/// Serves listeners as [`serve`] does, each with its options.
-pub(crate) async fn serve_listeners(
+pub(crate) async fn serve(
     listeners: Vec<(TcpListener, ListenerOptions)>,
     endpoints: watch::Receiver<Endpoint>,
     protocols: Protocols,

@@ -19,7 +19,7 @@ use super::balance::{self, Loads};
 
 /// One thread per CPU that serves connections. A connection stays on its thread unless `balance` migrates it, so its
 /// requests wake no other thread: on a work-stealing runtime a read takes a fifth more CPU time.
-pub struct ClientThreads {
+pub(crate) struct ClientThreads {
     threads: Vec<ClientThread>,
     /// The runtime that started the threads, if any.
     pool: Option<Handle>,
@@ -39,7 +39,7 @@ impl ClientThreads {
     /// # Errors
     ///
     /// The errors of [`RuntimeThread::start`].
-    pub fn start() -> io::Result<Self> {
+    pub(crate) fn start() -> io::Result<Self> {
         Self::with_threads(available_parallelism().map_or(1, usize::from))
     }
 

@@ -16,16 +16,7 @@ use crate::http::{Endpoint, ListenerOptions, Source};
 const CONNECTIONS_MAX: u32 = 1024;
 
 /// Serves the current value of `endpoints`, as `serve` does for a port.
-pub async fn serve_unix(
-    listener: UnixListener,
-    endpoints: watch::Receiver<Endpoint>,
-    budget: Arc<Budget>,
-) {
-    serve_unix_with(listener, endpoints, budget, ListenerOptions::default()).await;
-}
-
-/// Serves a unix socket as [`serve_unix`] does, with options for the v3 API.
-pub(crate) async fn serve_unix_with(
+pub(crate) async fn serve_unix(
     listener: UnixListener,
     endpoints: watch::Receiver<Endpoint>,
     budget: Arc<Budget>,

@@ -10,11 +10,11 @@ use bytes::{BufMut, Bytes, BytesMut};
 use memchr::{memchr, memchr_iter, memchr2};
 
 /// Maximum length of a request line, in bytes: that of etcd 0.4. A longer one gets status 414.
-pub const REQUEST_LINE_BYTES_MAX: usize = 1 << 20;
+pub(crate) const REQUEST_LINE_BYTES_MAX: usize = 1 << 20;
 
 /// Maximum length of the headers of a request, in bytes; longer ones get status 431. Their number is limited
 /// too, to 100.
-pub const HEADER_BYTES_MAX: usize = 128 << 10;
+pub(crate) const HEADER_BYTES_MAX: usize = 128 << 10;
 
 /// Maximum length of both together.
 pub(crate) const HEAD_BYTES_MAX: usize = REQUEST_LINE_BYTES_MAX + HEADER_BYTES_MAX;

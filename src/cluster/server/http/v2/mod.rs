@@ -15,7 +15,7 @@ pub(super) mod keys;
 pub(super) mod locks;
 pub(super) mod long_responses;
 pub(super) mod members;
-pub mod multipart;
+pub(crate) mod multipart;
 pub(super) mod nodes;
 pub mod params;
 pub(super) mod records;

@@ -5,10 +5,10 @@ use bytes::Bytes;
 use super::params::{FIELDS_MAX, Params, Rejection};
 
 /// Maximum length of the headers of a part, in bytes; longer ones are rejected.
-pub const PART_HEADERS_MAX: usize = 4096;
+pub(crate) const PART_HEADERS_MAX: usize = 4096;
 
 /// Maximum length of a boundary, in bytes (RFC 2046); a longer one is rejected.
-pub const BOUNDARY_MAX: usize = 70;
+pub(crate) const BOUNDARY_MAX: usize = 70;
 
 /// Adds the fields of `body` to `params`, by the names in their `Content-Disposition`. The value of a file field is
 /// the content of the file. `content_type` is the header of the request, with the boundary.

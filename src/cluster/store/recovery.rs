@@ -4,10 +4,9 @@
 //! numbers is not enough, because a second restore of the same backup would reuse the numbers of
 //! the first. The new numbers are therefore derived from the wall clock.
 
-use oxetcd_base::cluster::ClusterVersion;
-
 use super::mvcc::Revision;
 use super::{History, Store, WallTime};
+use crate::migrate::Rule;
 
 /// The amount by which a recovery advances the index or revision if it cannot derive the new value
 /// from the wall clock.
@@ -41,8 +40,6 @@ const BUMPED_MAX: u64 = 4_000_000_000_000_000_000;
 /// The reason why a recovery cannot raise the v3 revision as requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BumpError {
-    #[error("the data has no revisions, because its cluster version is below 3")]
-    NoRevisions,
     #[error("too large: the data is at revision {revision}, to which at most {} can be added", BUMPED_MAX.saturating_sub(*.revision))]
     TooLarge { revision: u64 },
 }
@@ -110,7 +107,7 @@ impl Store {
         // A recovery with a clock before the epoch has still made the index jump. Members before
         // cluster version 7 skip no ID in that case, and all members must agree.
         let was_recovered = self.index >= SKIPPED;
-        if by_clock == 0 && was_recovered && self.version >= ClusterVersion::V7 {
+        if by_clock == 0 && was_recovered && self.follows(Rule::EarlyRecoveriesSkipIds) {
             return SKIPPED + self.index / 1000;
         }
         by_clock
@@ -138,13 +135,9 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// [`BumpError`]: the cluster version has no v3 API, or the revision would become too large.
+    /// [`BumpError`]: the revision would become too large.
     /// The store is then unchanged.
     pub fn bump_revision(&mut self, count: u64) -> Result<(), BumpError> {
-        if !self.has_v3() {
-            return Err(BumpError::NoRevisions);
-        }
-
         let revision = self.revision();
         let bumped = revision.saturating_add(count);
         if bumped > BUMPED_MAX {
@@ -237,9 +230,7 @@ mod tests {
 
     #[test]
     fn an_impossible_bump_is_refused() {
-        let mut store = Store::new(Default::default());
-        assert_eq!(store.bump_revision(1), Err(BumpError::NoRevisions));
-        let mut store = store.at_latest_version();
+        let mut store = Store::new(Default::default()).at_latest_version();
         for count in [BUMPED_MAX, u64::MAX] {
             let refused = Err(BumpError::TooLarge { revision: 1 });
             assert_eq!(store.bump_revision(count), refused);

@@ -3,9 +3,9 @@
 use oxetcd_base::access::hosts::KeyId;
 use oxetcd_base::access::ranges::KeyRange;
 use oxetcd_base::access::{Permissions, Principal, Refusal, Subject, host_variable};
-use oxetcd_base::cluster::ClusterVersion;
 
 use super::Store;
+use crate::migrate::Rule;
 
 impl Store {
     /// Pairs `caller` with the host name that `${host}` expands to in its permissions, and with
@@ -21,7 +21,7 @@ impl Store {
     fn describe_host<'a>(&'a self, caller: &'a Principal, key: KeyId) -> Subject<'a> {
         let mut subject = Subject::from(caller);
         if let Ok((name, enrolment)) = self.hosts.find(key)
-            && self.version >= ClusterVersion::V5
+            && self.follows(Rule::HostVariableExpands)
         {
             subject.host = Some(name);
             if enrolment.token.is_some() {
@@ -32,13 +32,13 @@ impl Store {
     }
 
     /// Returns the value of `${host}` in the caller's permissions: the name under which the calling
-    /// host is enrolled. Returns `None` for any other caller, and below cluster version 5.
+    /// host is enrolled. Returns `None` for any other caller.
     pub(super) fn find_host_name(&self, caller: &Principal) -> Option<&str> {
         let Principal::Host(host) = caller else {
             return None;
         };
         let (name, _) = self.hosts.find(host.key).ok()?;
-        (self.version >= ClusterVersion::V5).then_some(name)
+        (self.follows(Rule::HostVariableExpands)).then_some(name)
     }
 
     /// Validates the use of `${host}` in a role's key range.
@@ -49,8 +49,6 @@ impl Store {
             // The ranges of different hosts could overlap. For example, the prefix `/web/${host}`
             // would give `w1` the keys of `w10`.
             Err(Refusal::Invalid(host_variable::AMBIGUOUS))
-        } else if self.version < ClusterVersion::V5 {
-            Err(Refusal::Invalid(host_variable::NEEDS_VERSION))
         } else {
             Ok(())
         }

@@ -40,7 +40,7 @@ impl Backup {
     ///
     /// # Errors
     ///
-    /// [`BumpError`]: the backup has no revisions, or the result is too high.
+    /// [`BumpError`]: the result is too high.
     pub fn bump_revision(&mut self, count: u64) -> Result<(), BumpError> {
         self.store.bump_revision(count)
     }
@@ -51,7 +51,7 @@ impl Backup {
             range: KeyRange::prefix(b""),
             ..Range::default()
         });
-        // Root is refused only by a cluster version without v3 keys.
+        // Root may read every key.
         let Ok(OpResult::Range(view)) = self.store.read_v3(&Principal::Root, &all) else {
             return Vec::new();
         };

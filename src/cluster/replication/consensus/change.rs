@@ -43,7 +43,7 @@ pub enum ClusterChange {
     /// Carry out a membership change that an operator requested through the v3 API.
     Requested(MemberChange),
     /// Record that this single-member cluster was configured with etcd 3's options. Its membership
-    /// then changes only at an operator's request, as in etcd 3. Requires cluster version 4.
+    /// then changes only at an operator's request, as in etcd 3.
     MarkAsEtcd3,
     /// Carry out an operator's change, and record its author.
     Authored(Author, Box<Self>),

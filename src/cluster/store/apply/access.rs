@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use oxetcd_base::access::ranges::RangeChanges;
 use oxetcd_base::access::{Change, GUEST, Permissions, ROOT, Refusal};
-use oxetcd_base::cluster::ClusterVersion;
 
 use super::super::{Action, Code, Error, Event, Store};
+use crate::migrate::Rule;
 
 impl Store {
     /// Changes users or roles. The returned event serves only as the response to the client.
     /// Watchers do not receive it, and the store index does not advance.
     pub(super) fn change_access(&mut self, change: &Change) -> Result<Event, Error> {
-        let changed = if self.version >= ClusterVersion::V5 {
+        let changed = if self.follows(Rule::RangesFollowPaths) {
             self.change_rules_and_ranges(change)
         } else {
             self.change_rules(change)
@@ -42,7 +42,7 @@ impl Store {
 
         let mut changed = self.clone();
         // If the role's v2 permissions already match the change, update only its v3 key ranges.
-        // This lets an operator repeat a change to repair ranges that release 0.2.0 did not update.
+        // This lets an operator repeat a change to repair ranges that an old cluster version did not update.
         let created = !self.access.has_paths_of(change) && changed.change_rules(change)?;
         (changed.set_permissions(role, ranges)).map_err(|_| Refusal::TooMany)?;
         *self = changed;
@@ -76,7 +76,8 @@ impl Store {
     }
 
     fn change_rules(&mut self, change: &Change) -> Result<bool, Refusal> {
-        let created = Arc::make_mut(&mut self.access).apply_at(self.version, change)?;
+        self.check_access_change(change)?;
+        let created = Arc::make_mut(&mut self.access).apply(change)?;
         if let Change::RemoveRole(role) = change {
             self.v3.remove_role(role);
         }

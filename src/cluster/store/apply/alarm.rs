@@ -1,8 +1,7 @@
 //! Raising and clearing the alarms of members, and refusing the writes that an alarm blocks.
 
-use oxetcd_base::cluster::ClusterVersion;
-
 use super::super::{Action, Alarm, AlarmChange, Code, Command, Error, Event, Path, Store};
+use crate::migrate::Rule;
 use crate::tree::node::Node;
 
 impl Store {
@@ -39,9 +38,11 @@ impl Store {
             return Ok(());
         };
 
-        // From cluster version 2 on, ignore the quota alarm for a write that does not grow the v2
+        // Ignore the quota alarm for a write that does not grow the v2
         // tree. Other alarms can still block the write.
-        if alarm == Alarm::Quota && self.version >= ClusterVersion::V2 && !self.would_grow(command)
+        if alarm == Alarm::Quota
+            && self.follows(Rule::QuotaRefusesOnlyGrowth)
+            && !self.would_grow(command)
         {
             match self.write_stop_ignoring(|alarm| alarm == Alarm::Quota) {
                 Some(other) => alarm = other,

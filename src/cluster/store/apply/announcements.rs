@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use oxetcd_base::access::Principal;
 use oxetcd_base::api::Api;
-use oxetcd_base::cluster::ClusterVersion;
 use oxetcd_fleet::renewal::Renewal;
 
+use crate::migrate::Feature;
 use crate::{
     Action, Condition, Error, Event, KeyRenewals, Outcome, Path, Store, TransactionResult, reserved,
 };
@@ -24,7 +24,7 @@ impl Store {
         command: &KeyRenewals,
         term: u64,
     ) -> Result<Outcome, Error> {
-        if self.version < ClusterVersion::V6 || command.rules != self.access_hash {
+        if !self.accepts(Feature::KeyRenewals) || command.rules != self.access_hash {
             return Err(self.rules_changed_error());
         }
 

@@ -3,9 +3,8 @@
 
 use std::time::Duration;
 
-use oxetcd_base::cluster::ClusterVersion;
-
 use super::super::{Action, Code, Content, Error, Event, Path, PathError, Store};
+use crate::migrate::Rule;
 use crate::state::counters::Counter;
 use crate::tree::node::Node;
 
@@ -104,7 +103,7 @@ impl Store {
         // Existing keys can have numbers at or above the store index, for example in a directory
         // copied from another cluster. In that case, use the highest number plus one, so that the
         // new key sorts last.
-        if self.version >= ClusterVersion::V2
+        if self.follows(Rule::InOrderNamesFollowLast)
             && let Some(last) = self.last_in_order(directory)
             && (self.index..u64::MAX).contains(&last)
         {

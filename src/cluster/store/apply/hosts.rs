@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use oxetcd_base::access::hosts::{HostChange, HostRefusal};
 use oxetcd_base::access::{Change, GUEST, NO_PASSWORD, Permissions, ROOT};
-use oxetcd_base::cluster::ClusterVersion;
 
+use crate::migrate::{Feature, Rule};
 use crate::{Action, Code, Error, Event, Store};
 
 impl Store {
@@ -27,14 +27,14 @@ impl Store {
     pub fn change_hosts(&mut self, change: &HostChange) -> Result<(), HostRefusal> {
         let withdrawals = self.hosts.withdrawals;
         match change {
-            _ if self.version < ClusterVersion::V4 => return Err(HostRefusal::NotManaged),
-            _ if self.version < ClusterVersion::V5 && change.needs_version_5() => {
+            _ if !self.accepts(Feature::HostChanges) => return Err(HostRefusal::NotManaged),
+            _ if !self.accepts(Feature::EnrolmentTerms) && change.has_terms() => {
                 return Err(HostRefusal::OldVersion);
             }
             HostChange::RecordCas(_) | HostChange::ReplaceCas { .. }
-                if self.version < ClusterVersion::V8 =>
+                if !self.accepts(Feature::CaRecords) =>
             {
-                return Err(HostRefusal::NoCaRecord);
+                return Err(HostRefusal::OldVersion);
             }
             HostChange::Secure(_) if self.is_secured() => {}
             HostChange::Secure(roles) => self.secure(roles),
@@ -60,14 +60,17 @@ impl Store {
 
                 self.hosts
                     .enrol(name, enrolment, *replaces, terms.as_ref())?;
-                if self.version >= ClusterVersion::V5 {
+                if self.follows(Rule::TokensAreRecorded) {
                     let validity = terms.as_ref().and_then(|terms| terms.token);
                     self.hosts.record_token(enrolment, validity);
                 }
             }
             HostChange::Confirm(key, cas) => self.hosts.confirm(*key, cas)?,
             HostChange::Revoke(name) => self.hosts.revoke(name)?,
-            HostChange::Forget(name) => self.hosts.forget(name, self.version)?,
+            HostChange::Forget(name) => {
+                let is_final = self.follows(Rule::RevocationIsFinal);
+                self.hosts.forget(name, is_final)?;
+            }
             HostChange::RevokeToken(id) => self.hosts.revoke_token(*id)?,
             HostChange::RecordToken(key, id, token) => {
                 self.hosts.record_later_token(*key, *id, token)?;
@@ -103,7 +106,7 @@ impl Store {
             roles: [].into(),
         };
         let rules = Arc::make_mut(&mut self.access);
-        let _ = rules.apply_at(self.version, &root);
+        let _ = rules.apply(&root);
 
         // Overwrite the guest role even if it exists, so that anonymous callers keep only the v2
         // permissions that `roles` gives them.
@@ -116,9 +119,8 @@ impl Store {
                 name: name.clone(),
                 permissions: permissions.clone(),
             };
-            if Arc::make_mut(&mut self.access)
-                .apply_at(self.version, &role)
-                .is_ok()
+            if self.check_access_change(&role).is_ok()
+                && Arc::make_mut(&mut self.access).apply(&role).is_ok()
             {
                 self.grant_as_ranges(name, permissions);
             }

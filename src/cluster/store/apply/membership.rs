@@ -5,10 +5,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-use oxetcd_base::cluster::{ClusterVersion, Member, MemberId};
+use oxetcd_base::cluster::{Member, MemberId};
 
 use super::super::{Action, Code, Content, Error, Event, Path, PathError, Store};
 use super::create::Existing;
+use crate::migrate::Feature;
 use crate::state::counters::Counter;
 use crate::state::members::Entry;
 use crate::tree::reserved::{CONFIG, MACHINES};
@@ -98,7 +99,7 @@ impl Store {
     }
 
     pub(super) fn set_client_urls(&mut self, id: MemberId, urls: &[String]) -> Event {
-        if self.version >= ClusterVersion::V4 {
+        if self.accepts(Feature::ClientUrls) {
             self.members.set_client_urls(id, urls.to_vec());
         }
         self.no_change_response(Action::Update)

@@ -8,6 +8,7 @@ use oxetcd_base::cluster::reconfiguration::ListedMember;
 use oxetcd_base::cluster::{ClusterVersion, Member, MemberId, Permit, PermitChange};
 
 use crate::Store;
+use crate::migrate::Feature;
 use crate::state::permits::{Origin, Permits};
 
 impl Store {
@@ -123,7 +124,7 @@ impl Store {
     }
 
     pub(super) fn change_permits(&mut self, change: &PermitChange) {
-        if self.version < ClusterVersion::V4 {
+        if !self.accepts(Feature::JoinPermits) {
             return;
         }
 

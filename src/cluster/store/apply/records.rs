@@ -13,6 +13,7 @@ use oxetcd_fleet::rollout::state::RecordUpdate;
 use oxetcd_fleet::rollout::{Change, Refusal, Verdict};
 
 use crate::encoding::delta::{Delta, EXPANDED_BYTES_MAX};
+use crate::migrate::Feature;
 use crate::{Action, Code, Error, Event, FleetDecision, FleetRecords, Path, Store};
 
 /// Maximum number of keys to examine below a directory when listing the instances of a service.
@@ -169,7 +170,7 @@ impl Store {
 
     /// Returns the stored document of a record, if the cluster version supports deltas.
     fn find_delta_base(&self, name: &str) -> Option<&String> {
-        if self.version < ClusterVersion::V8 {
+        if !self.accepts(Feature::DecisionDeltas) {
             return None;
         }
         self.records.table()?.documents().get(name)
@@ -192,7 +193,7 @@ impl Store {
             .iter()
             .all(|key| self.is_announced(key));
         let is_current = decision.term == term
-            && self.has_coordinator()
+            && self.accepts(Feature::Decisions)
             && decision.update.revision == self.records.revision();
 
         let decided_at = author.map(|author| author.time);

@@ -10,6 +10,7 @@ use oxetcd_fleet::rollout::{self, Cause, FleetRequest, Group, Restart};
 
 use super::record::{AuditRecord, RecordClass};
 pub(super) use crate::command::AdminAction;
+use crate::migrate::Rule;
 use crate::mvcc::Operation;
 use crate::{Command, CommandId, LogEntry, Store, WallTime};
 
@@ -143,7 +144,7 @@ impl Store {
         author: Option<&Author>,
         id: Option<CommandId>,
     ) -> Option<u64> {
-        if self.version < ClusterVersion::V5 {
+        if !self.follows(Rule::ActionsAreRecorded) {
             return None;
         }
 
@@ -200,10 +201,6 @@ impl Store {
 
     /// Records in the audit log that `member` has started a new cluster from recovered data.
     pub fn record_recovery(&mut self, action: &'static str, member: &str, now: WallTime) {
-        if self.version < ClusterVersion::V5 {
-            return;
-        }
-
         self.doubt_all_assignments();
 
         // Make the record IDs jump ahead, so that no ID of the old cluster is reused.

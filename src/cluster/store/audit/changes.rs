@@ -7,7 +7,6 @@ use bytes::Bytes;
 
 use oxetcd_base::access::Principal;
 use oxetcd_base::api::Api;
-use oxetcd_base::cluster::ClusterVersion;
 use oxetcd_fleet::history::{ByteString, ChangeRefusal, UndoRequest};
 use oxetcd_fleet::rollout::KeyScope;
 use oxetcd_fleet::rollout::history::{ChangeHistory, KeyChange, UndoObjection, ValueChange};
@@ -18,6 +17,7 @@ use super::codec::decode_record;
 use super::keys::to_path;
 use super::record::{AuditRecord, RecordClass, has_values};
 use crate::encoding::hash;
+use crate::migrate::Rule;
 use crate::{Event, Interest, Path, SCAN_MAX, Store};
 
 impl ChangeHistory for Store {
@@ -118,7 +118,7 @@ impl Store {
         // leader's time, but none before that of the change.
         let changed_at = record.author.time;
         record.author.time = match decided_at {
-            Some(time) if self.version >= ClusterVersion::V9 => time.max(changed_at),
+            Some(time) if self.follows(Rule::UndoHasLeadersTime) => time.max(changed_at),
             Some(_) | None => self.read_wall_clock() / 1_000_000_000,
         };
 

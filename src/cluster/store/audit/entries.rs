@@ -7,22 +7,18 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use oxetcd_base::access::Author;
-use oxetcd_fleet::history::LARGE_SITES;
 
 use super::codec::{decode_history_entry, encode_edits, encode_history_command, encode_part};
 use super::command::{HistoryCommand, HistoryOperation, LoggedCommand};
 use super::uploads::{self, PART_BYTES_MAX};
 use crate::encoding::binary::Reader;
+use crate::migrate::Feature;
 use crate::{CommandId, Event, Store};
 
 impl Store {
     /// Returns the bodies of the log entries that execute `command`. The caller must have checked
     /// the command against this store, and must commit the entries one after the other.
     pub fn encode_order(&self, command: &HistoryCommand) -> Vec<Bytes> {
-        if !self.has_large_applies() {
-            return vec![encode_history_command(command)];
-        }
-
         let encoded = if let HistoryOperation::Apply(request) = &command.order
             && let Some((request, edits)) = self.reduce_apply(request)
         {
@@ -50,7 +46,8 @@ impl Store {
     ) {
         match logged {
             LoggedCommand::Whole(command) => self.apply_order(command, author, id, events),
-            LoggedCommand::Edits { .. } | LoggedCommand::Part(_) if !self.has_large_applies() => {}
+            LoggedCommand::Edits { .. } | LoggedCommand::Part(_)
+                if !self.accepts(Feature::LargeApplies) => {}
 
             LoggedCommand::Edits {
                 token,
@@ -87,10 +84,5 @@ impl Store {
             let now = self.read_wall_clock() / 1_000_000_000;
             self.audit.uploads.drop_abandoned(now);
         }
-    }
-
-    /// Returns whether the cluster version supports edits, parts, and the limits that they allow.
-    pub(super) fn has_large_applies(&self) -> bool {
-        self.version >= LARGE_SITES
     }
 }

@@ -11,6 +11,7 @@ use oxetcd_fleet::hook_keys::{Distrust, HookKey, HookKeys, HookPrefixes};
 use super::keys::StoredKey;
 use super::plan::{check_prefix, refuse};
 use crate::Store;
+use crate::migrate::Feature;
 
 /// Maximum total number of keys and directories below one host's `hooks-from` prefixes.
 const LISTED_MAX: usize = 4096;
@@ -22,7 +23,7 @@ impl Store {
         caller: &Principal,
         query: &HookPrefixes,
     ) -> Result<HookKeys, ChangeRefusal> {
-        if !self.has_coordinator() {
+        if !self.accepts(Feature::HookProofs) {
             return Err(ChangeRefusal::NoProofs);
         }
 

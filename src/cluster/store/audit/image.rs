@@ -29,7 +29,7 @@ impl AuditLog {
             let records = hash::numbers([head, keys, administration, routine]);
 
             // Leave `proofs` out of the hash while it is empty, as it always is at cluster version
-            // 5. The hash then matches that of older releases, which lack the field.
+            // 5. The hash then matches the one of that version, which lacks the field.
             match self.proofs.each_ref().map(Proofs::hash) {
                 [None, None] => records,
                 [v2, v3] => hash::numbers([records, v2.unwrap_or(0), v3.unwrap_or(0)]),

@@ -18,6 +18,7 @@ use super::record::{AuditRecord, LARGE_RECORD_BYTES_MAX, RECORD_BYTES_MAX, Recor
 use super::tracked::Tracked;
 use super::uploads::Uploads;
 use crate::encoding::hash;
+use crate::migrate::{Feature, Rule};
 use crate::{CommandId, Store};
 
 /// Maximum number of records kept per [`RecordClass`].
@@ -234,7 +235,7 @@ impl Store {
 
     /// Returns the maximum total size of the keys and values in the record of an apply.
     pub(super) fn record_bytes_max(&self) -> usize {
-        if self.has_large_applies() {
+        if self.accepts(Feature::LargeApplies) {
             LARGE_RECORD_BYTES_MAX
         } else {
             RECORD_BYTES_MAX
@@ -251,9 +252,7 @@ impl Store {
 
         record.id = self.audit.last_id;
         record.index = self.position_in(record.api);
-        if !self.has_coordinator() {
-            // Omit the `since` field below cluster version 6. All members must encode the record
-            // identically, and some could still run release 0.3.0, which does not know this field.
+        if !self.follows(Rule::RecordsKeepSince) {
             record.since = None;
         }
 

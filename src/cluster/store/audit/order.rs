@@ -19,6 +19,7 @@ use super::log::{PREFIXES_MAX, PrefixOwner};
 use super::plan::{check_prefix, refuse};
 use super::prefixes::{is_at_or_below, to_shown};
 use super::record::AuditRecord;
+use crate::migrate::Feature;
 use crate::mvcc::{self, Op, Operation};
 use crate::{Alarm, Command, CommandId, Content, Event, Path, Store};
 
@@ -27,7 +28,7 @@ const HOST_BYTES_MAX: usize = 255;
 impl Store {
     /// Fails unless the cluster version supports the audit log.
     pub fn check_audit_log(&self) -> Result<(), ChangeRefusal> {
-        if self.version < ClusterVersion::V5 {
+        if !self.accepts(Feature::HistoryCommands) {
             return Err(ChangeRefusal::Unsupported);
         }
         Ok(())
@@ -205,14 +206,14 @@ impl Store {
         caller: &Principal,
         request: &ApplyRequest,
     ) -> Result<AuditRecord, ChangeRefusal> {
-        if request.needs_version_6() && !self.has_coordinator() {
+        if request.needs_version_6() && !self.accepts(Feature::SecretAndUndoneApplies) {
             return Err(ChangeRefusal::Invalid(String::from(
                 "secret keys and an undo by the cluster need cluster version 6: upgrade all members, then run etcdctl cluster-version raise",
             )));
         }
 
         if let Some(host) = &request.first
-            && (!self.has_sites() || !(1..=HOST_BYTES_MAX).contains(&host.len()))
+            && (!self.accepts(Feature::Sites) || !(1..=HOST_BYTES_MAX).contains(&host.len()))
         {
             return Err(ChangeRefusal::Invalid(format!(
                 "choosing the first host needs cluster version 7, and a name of 1 to {HOST_BYTES_MAX} bytes"
@@ -220,7 +221,7 @@ impl Store {
         }
 
         let wanted = &request.wanted;
-        if !wanted.hook_prefixes.is_empty() && !self.has_coordinator() {
+        if !wanted.hook_prefixes.is_empty() && !self.accepts(Feature::HookProofs) {
             return Err(ChangeRefusal::NoProofs);
         }
 
@@ -270,7 +271,7 @@ impl Store {
         secret: &SecretKey,
     ) -> Result<AuditRecord, ChangeRefusal> {
         let &SecretKey { api, ref key } = secret;
-        if self.version < ClusterVersion::V7 {
+        if !self.accepts(Feature::SecretKeys) {
             return Err(ChangeRefusal::Invalid(String::from(
                 "marking a key as secret needs cluster version 7: upgrade all members, then run etcdctl cluster-version raise",
             )));
@@ -320,8 +321,8 @@ impl Store {
         let secret = &self.audit.head.prefixes[api as usize].secret;
         let reason = match tracked.prefixes().find_enclosing(prefix) {
             _ if tracked.clone().remove_within(prefix) => return Ok(()),
-            // From cluster version 7 on, a key outside the tracked prefixes can be marked as secret.
-            None if self.version >= ClusterVersion::V7 && secret.clone().remove_within(prefix) => {
+            // A key outside the tracked prefixes can be marked as secret.
+            None if self.accepts(Feature::SecretKeys) && secret.clone().remove_within(prefix) => {
                 return Ok(());
             }
             Some(outer) => format!(

@@ -16,6 +16,7 @@ use super::log::PREFIXES_MAX;
 use super::prefixes::{PrefixSet, is_at_or_below, list_ancestors, to_shown};
 use super::record::{AuditRecord, RECORD_BYTES_MAX, RecordClass, weigh};
 use crate::encoding::hash;
+use crate::migrate::Feature;
 use crate::tree::reserved;
 use crate::{Path, Store};
 
@@ -42,7 +43,7 @@ impl Store {
         wanted: &WantedKeys,
     ) -> Result<PlannedChange, ChangeRefusal> {
         let api = wanted.api;
-        if api == Api::V3 && !self.has_v3() {
+        if api == Api::V3 && !self.accepts(Feature::V3Commands) {
             return Err(ChangeRefusal::Unsupported);
         }
 
@@ -123,7 +124,7 @@ impl Store {
     }
 
     fn check_size(&self, wanted: &WantedKeys) -> Result<(), ChangeRefusal> {
-        let bytes_max = if self.has_large_applies() {
+        let bytes_max = if self.accepts(Feature::LargeApplies) {
             SITE_BYTES_MAX
         } else {
             APPLY_BYTES_MAX

@@ -20,6 +20,7 @@ use super::prefixes::list_ancestors;
 use super::record::AuditRecord;
 use crate::Store;
 use crate::encoding::hash;
+use crate::migrate::Rule;
 
 /// The keys of one keyspace whose values were written by an authenticated caller, each with the
 /// index or revision of that write. Hosts run a hook that is defined in a key only if that key is
@@ -89,7 +90,9 @@ impl Store {
     /// Returns whether a change that `caller` applies now would be recorded with an authenticated
     /// author.
     pub fn can_prove(&self, caller: &Principal) -> bool {
-        self.has_coordinator() && self.access.enabled && *caller != Principal::Anonymous
+        self.follows(Rule::WritesLeaveProofs)
+            && self.access.enabled
+            && *caller != Principal::Anonymous
     }
 
     /// Lists the keys in `record` whose current value is known to come from an authenticated user.
@@ -136,7 +139,7 @@ impl Store {
         authorship: Authorship,
     ) -> BTreeSet<ByteString> {
         let mut proven_before = BTreeSet::new();
-        if !self.has_coordinator() {
+        if !self.follows(Rule::WritesLeaveProofs) {
             return proven_before;
         }
 

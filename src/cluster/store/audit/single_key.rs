@@ -7,7 +7,6 @@
 use oxetcd_base::access::Principal;
 use oxetcd_base::access::ranges::Permission;
 use oxetcd_base::api::Api;
-use oxetcd_base::cluster::ClusterVersion;
 use oxetcd_fleet::history::{ChangeRefusal, SINGLE_KEY_UNSUPPORTED};
 
 use super::keys::to_path;
@@ -15,6 +14,7 @@ use super::log::PREFIXES_MAX;
 use super::plan::{PREFIX_BYTES_MAX, check_prefix, refuse};
 use super::prefixes::list_ancestors;
 use crate::Store;
+use crate::migrate::Feature;
 
 impl Store {
     /// Fails unless `key` can be applied by itself, and the caller has `permission` for it.
@@ -25,7 +25,7 @@ impl Store {
         api: Api,
         key: &str,
     ) -> Result<(), ChangeRefusal> {
-        if self.version < ClusterVersion::V9 {
+        if !self.accepts(Feature::SingleKeyApplies) {
             return Err(ChangeRefusal::Invalid(SINGLE_KEY_UNSUPPORTED.to_owned()));
         }
 

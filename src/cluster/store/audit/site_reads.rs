@@ -10,6 +10,7 @@ use oxetcd_fleet::site::{SiteHooks, StoredSite};
 
 use super::plan::refuse;
 use crate::Store;
+use crate::migrate::Feature;
 
 /// The maximum number of keys and directories below one prefix of a site.
 const LISTED_MAX: usize = 2 * APPLY_KEYS_MAX;
@@ -148,7 +149,7 @@ impl Store {
     }
 
     fn check_site(&self, site: &str) -> Result<(), ChangeRefusal> {
-        let reason = if !self.has_sites() {
+        let reason = if !self.accepts(Feature::Sites) {
             "sites need cluster version 7: upgrade all members, then run etcdctl cluster-version raise"
         } else if !self.is_secured() {
             "sites need access control and managed TLS: start the members with -tls managed"

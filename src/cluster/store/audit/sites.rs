@@ -10,7 +10,6 @@ use std::sync::Arc;
 use oxetcd_base::access::site_grants::{SiteGrant, SiteGrants, Target, Targets};
 use oxetcd_base::access::{Principal, site_layout as layout};
 use oxetcd_base::api::Api;
-use oxetcd_base::cluster::ClusterVersion;
 use oxetcd_fleet::rollout::placement::{Placement, Reassignment};
 use oxetcd_fleet::site::Assignments;
 
@@ -19,13 +18,9 @@ use super::proofs::WrittenKey;
 use super::record::AuditRecord;
 use crate::Store;
 use crate::encoding::hash;
+use crate::migrate::Feature;
 
 impl Store {
-    /// Returns whether the cluster version supports sites.
-    pub(crate) fn has_sites(&self) -> bool {
-        self.version >= ClusterVersion::V7
-    }
-
     /// Returns whether root has created the role that applies `site`.
     pub fn has_site(&self, site: &str) -> bool {
         self.find_site(site).is_some()
@@ -66,7 +61,7 @@ impl Store {
 
     /// Derives the rights again, after a change that may affect assignments or their tracking.
     pub(crate) fn refresh_sites(&mut self) {
-        if !self.has_sites() {
+        if !self.accepts(Feature::Sites) {
             return;
         }
 
@@ -80,7 +75,7 @@ impl Store {
 
     /// Sets the rights from sites. Returns a hash of the assignments that count, if there are any.
     pub(crate) fn derive_site_grants(&mut self) -> Option<u64> {
-        if !self.has_sites() {
+        if !self.accepts(Feature::Sites) {
             return None;
         }
 
@@ -202,7 +197,9 @@ impl Store {
 
     /// Returns the site whose assignments are stored at `key`.
     fn parse_site<'k>(&self, api: Api, key: &'k [u8]) -> Option<&'k str> {
-        if api != Api::V2 || !self.has_sites() || !key.starts_with(layout::SITES_PREFIX.as_bytes())
+        if api != Api::V2
+            || !self.accepts(Feature::Sites)
+            || !key.starts_with(layout::SITES_PREFIX.as_bytes())
         {
             return None;
         }

@@ -413,7 +413,6 @@ fn a_restore_from_below_version_5_repeats_no_id() {
     assert_eq!(site.apply(&[]), Err(ChangeRefusal::Unsupported));
     let now = WallTime::from_nanos(1_800_000_000_000_000_000);
     site.store.skip_to(now);
-    site.store.record_recovery("restore", "n1", now);
     assert_eq!(site.store.audit.hash(), None);
     site.store.upgrade(ClusterVersion::V5);
     assert!(site.apply(&[("/s/a", "1")]).expect("applied").id > Some(1_000_000_000_000));

@@ -9,13 +9,13 @@ use oxetcd_base::access::hosts::{
     Enrolment, Host, HostChange, HostIdentity, Hosts, KeyDetails, KeyId, Terms, TokenValidity,
     UsedToken,
 };
-use oxetcd_base::cluster::ClusterVersion;
 use oxetcd_base::cluster::join_token::{P256Key, ShortId};
 
 use super::access_codec::{insert_last, permissions, put_named, put_permissions, text};
 use super::record_fields::{optional, put_optional};
 use crate::encoding::binary::{Malformed, Reader, put_bytes, put_length, put_number};
 use crate::encoding::kind::CHANGE_HOSTS;
+use crate::migrate::Layout;
 
 /// The type tags that identify the variant of an encoded `HostChange`.
 mod kind {
@@ -162,8 +162,8 @@ pub(super) fn decode_host_change(fields: &[u8]) -> Result<HostChange, Malformed>
     Ok(change)
 }
 
-/// Appends the table of enrolled hosts, in the snapshot format of the given cluster version.
-pub(crate) fn put_hosts(out: &mut Vec<u8>, hosts: &Hosts, version: ClusterVersion) {
+/// Appends the table of enrolled hosts, as an image with this layout has it.
+pub(crate) fn put_hosts(out: &mut Vec<u8>, hosts: &Hosts, layout: Layout) {
     put_number(out, hosts.withdrawals);
     put_ids(out, hosts.revoked_tokens.iter());
     put_length(out, hosts.iter().len());
@@ -173,11 +173,11 @@ pub(crate) fn put_hosts(out: &mut Vec<u8>, hosts: &Hosts, version: ClusterVersio
         out.push(host.is_revoked.into());
         put_length(out, host.displaced.len());
         out.extend(host.displaced.iter().flat_map(|key| key.0));
-        if version >= ClusterVersion::V5 {
+        if layout.has_key_details {
             put_details(out, &host.details);
         }
     }
-    if version >= ClusterVersion::V5 {
+    if layout.has_key_details {
         put_length(out, hosts.revoked_keys.len());
         out.extend(hosts.revoked_keys.iter().flat_map(|key| key.0));
         put_length(out, hosts.used_tokens.len());
@@ -185,14 +185,14 @@ pub(crate) fn put_hosts(out: &mut Vec<u8>, hosts: &Hosts, version: ClusterVersio
             put_used_token(out, *id, token);
         }
     }
-    if version >= ClusterVersion::V8 {
+    if layout.has_cas {
         put_ids(out, hosts.cas.listed.iter());
         put_ids(out, hosts.cas.dropped.iter());
     }
 }
 
 /// Decodes the table of enrolled hosts written by `put_hosts`.
-pub(crate) fn hosts(reader: &mut Reader<'_>, version: ClusterVersion) -> Result<Hosts, Malformed> {
+pub(crate) fn hosts(reader: &mut Reader<'_>, layout: Layout) -> Result<Hosts, Malformed> {
     let mut hosts = Hosts::default();
     hosts.is_managed = true;
     hosts.withdrawals = reader.number()?;
@@ -207,7 +207,7 @@ pub(crate) fn hosts(reader: &mut Reader<'_>, version: ClusterVersion) -> Result<
             displaced: (0..reader.length()?)
                 .map(|_| key(reader))
                 .collect::<Result<_, _>>()?,
-            details: if version >= ClusterVersion::V5 {
+            details: if layout.has_key_details {
                 details(reader)?
             } else {
                 KeyDetails::default()
@@ -219,13 +219,13 @@ pub(crate) fn hosts(reader: &mut Reader<'_>, version: ClusterVersion) -> Result<
         hosts.insert(name, host);
     }
 
-    if version >= ClusterVersion::V5 {
+    if layout.has_key_details {
         hosts.revoked_keys = sorted(reader, key, |key| *key)?.into_iter().collect();
         hosts.used_tokens = sorted(reader, used_token, |(id, _)| *id)?
             .into_iter()
             .collect();
     }
-    if version >= ClusterVersion::V8 {
+    if layout.has_cas {
         hosts.cas.listed = unsorted_ids(reader)?;
         hosts.cas.dropped = ids(reader)?;
     }

@@ -20,6 +20,7 @@ use crate::codec::host_codec::hosts;
 use crate::codec::member_codec::{permits, read_client_urls};
 use crate::codec::record_codec::records;
 use crate::encoding::binary::{Malformed, Reader, SHORT};
+use crate::migrate::Layout;
 use crate::state::applied::{Applied, Runs};
 use crate::state::counters::COUNTERS;
 use crate::tree::node::Node;
@@ -216,21 +217,25 @@ impl Decoder {
 
     fn record(&mut self, record: &[u8]) -> Result<(), Malformed> {
         let mut reader = Reader::new(record);
+        let layout = Layout::of(self.store.version);
         self.next = match self.next {
             Expected::Magic | Expected::Head => {
                 let (requests, nodes) = self.head(&mut reader)?;
-                let has_receipts = self.store.version >= ClusterVersion::V2;
-                let receipts = if has_receipts { reader.length()? } else { 0 };
+                let receipts = if layout.has_receipts {
+                    reader.length()?
+                } else {
+                    0
+                };
 
-                if self.store.version >= ClusterVersion::V4 {
+                if layout.has_permits {
                     self.store.permits = permits(&mut reader)?;
                     read_client_urls(&mut reader, &mut self.store.members)?;
                     if reader.left() > 0 {
-                        self.store.hosts = hosts(&mut reader, self.store.version)?;
+                        self.store.hosts = hosts(&mut reader, layout)?;
                     }
                     if reader.left() > 0 {
                         self.store.hosts.is_managed = reader.flag()?;
-                        self.store.records = if self.store.has_coordinator() {
+                        self.store.records = if layout.has_record_table {
                             FleetRecords::Table(read_table(&mut reader)?)
                         } else {
                             FleetRecords::Legacy(records(&mut reader)?)
@@ -285,10 +290,7 @@ impl Decoder {
                 self.store.history.push(Arc::new(event));
                 self.after_events(left.saturating_sub(1), index)
             }
-            Expected::V3
-                if self.store.version >= ClusterVersion::V5
-                    && AuditLog::has_image_record(record) =>
-            {
+            Expected::V3 if layout.has_audit_log && AuditLog::has_image_record(record) => {
                 return (self.store.audit).read_image_record(record, self.tally.is_none());
             }
             Expected::V3 => match self.v3.record(&mut reader)? {
@@ -307,7 +309,7 @@ impl Decoder {
 
     fn after_events(&self, left: usize, above: u64) -> Expected {
         match left {
-            0 if self.store.has_v3() => Expected::V3,
+            0 if Layout::of(self.store.version).has_v3 => Expected::V3,
             0 => Expected::End,
             left => Expected::Events(left, above),
         }

@@ -2,8 +2,6 @@
 
 use bytes::Bytes;
 
-use oxetcd_base::cluster::ClusterVersion;
-
 use super::super::codec::put_member;
 use super::super::{Event, Path, Store, mvcc};
 use super::MAGIC;
@@ -16,6 +14,7 @@ use crate::codec::host_codec::put_hosts;
 use crate::codec::member_codec::{put_client_urls, put_permits};
 use crate::codec::record_codec::put_records;
 use crate::encoding::binary::{put_bytes, put_length, put_member_id, put_number, put_path};
+use crate::migrate::Layout;
 use crate::state::idempotency::AnsweredRequest;
 use crate::state::receipts::{Receipt, Receipts};
 use crate::tree::node::Node;
@@ -47,7 +46,8 @@ enum Record<'a> {
 ///
 /// Pass a clone of the store, so that the store's lock is not held while encoding.
 pub fn encode(store: &Store) -> impl Iterator<Item = Bytes> + Send {
-    let v3 = store.has_v3().then(|| store.v3.records().map(Record::V3));
+    let has_v3 = Layout::of(store.version).has_v3;
+    let v3 = has_v3.then(|| store.v3.records().map(Record::V3));
     let mut records = replicated(store)
         .chain(history(store))
         .chain(store.audit.to_image().into_iter().map(Record::Audit))
@@ -168,13 +168,14 @@ fn put_head(out: &mut Vec<u8>, store: &Store) {
         put_length(out, receipts.all().len());
     }
 
-    if store.version >= ClusterVersion::V4 {
+    let layout = Layout::of(store.version);
+    if layout.has_permits {
         put_permits(out, &store.permits);
         put_client_urls(out, &store.members);
     }
 
     if store.hosts.is_managed || store.records.is_used() {
-        put_hosts(out, &store.hosts, store.version);
+        put_hosts(out, &store.hosts, layout);
     }
     if store.records.is_used() {
         out.push(store.hosts.is_managed.into());

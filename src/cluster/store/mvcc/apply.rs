@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use oxetcd_base::access::ranges::RangeChanges;
 use oxetcd_base::access::{Author, GUEST, Principal, ROOT};
-use oxetcd_base::cluster::ClusterVersion;
 
 use super::{Error, LeaseId, Op, OpResult, Operation, Reply, Revision, Submission};
+use crate::migrate::{Feature, Rule};
 use crate::{Alarm, ClusterTime, CommandId, EXPIRE_MAX, Store};
 
 /// Maximum number of key ranges that one role can be granted.
@@ -25,7 +25,7 @@ impl Store {
         author: Option<&Author>,
     ) -> Option<Result<Reply, Error>> {
         self.begin_entry(stamp, id).then(|| {
-            if self.has_v3() {
+            if self.accepts(Feature::V3Commands) {
                 self.v3.leases.enter_term(term, self.clock);
             }
             self.authorize(&command.caller, &command.operation)?;
@@ -34,7 +34,7 @@ impl Store {
             // Only the leader's own entries have no id.
             if let Operation::Compact(revision) = operation
                 && id.is_none()
-                && self.version >= ClusterVersion::V9
+                && self.follows(Rule::ClientsCompactAfterLeader)
             {
                 self.v3.keyspace.compact_automatically(*revision)?;
                 return Ok(Reply::Done);
@@ -162,7 +162,7 @@ impl Store {
     /// as separate commands.
     fn automatic_compaction(&self, now: ClusterTime) -> Option<Revision> {
         let keyspace = &self.v3.keyspace;
-        if self.version >= ClusterVersion::V4 {
+        if self.follows(Rule::SeparateCompactions) {
             None
         } else if keyspace.past_bytes() > 0 && self.write_stop() == Some(Alarm::Quota) {
             keyspace.aged_revision(now)
@@ -186,7 +186,7 @@ impl Store {
         for (range, permission) in changes {
             longest = longest.max(range.key.len()).max(range.end.len());
             match permission {
-                Some(_) if role == GUEST && self.version < ClusterVersion::V5 => {
+                Some(_) if role == GUEST && !self.accepts(Feature::GuestRanges) => {
                     return Err(Error::GuestRole);
                 }
                 Some(permission) => ranges.insert(range, permission),

@@ -3,10 +3,10 @@
 use oxetcd_base::access::Principal;
 use oxetcd_base::access::ranges::Permission::{self, Read, Write};
 use oxetcd_base::access::ranges::Rights;
-use oxetcd_base::cluster::ClusterVersion;
 
 use super::{Error, LeaseId, Op, Operation};
 use crate::Store;
+use crate::migrate::{Feature, Rule};
 
 impl Store {
     /// Returns the rights of `caller` in the v3 keyspace.
@@ -18,7 +18,7 @@ impl Store {
     /// - [`Error::UserEmpty`], [`Error::InvalidToken`]: access control is on, and the caller is anonymous or its
     ///   login has expired.
     pub fn rights(&self, caller: &Principal) -> Result<Rights<'_>, Error> {
-        if !self.has_v3() {
+        if !self.accepts(Feature::V3Commands) {
             return Err(Error::NotEnabled);
         }
         if !self.hosts.admits(caller) {
@@ -30,7 +30,7 @@ impl Store {
         let Some(name) = caller.certified_name() else {
             return rights(caller);
         };
-        if !self.access.enabled || self.version < ClusterVersion::V4 {
+        if !self.access.enabled || !self.follows(Rule::CertificatesNeedUsers) {
             return rights(caller);
         }
 

@@ -7,9 +7,7 @@ use tonic::{Code, Status};
 /// with `etcdserver:`, because clients match them exactly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    #[error(
-        "the v3 API needs cluster version 3: upgrade all members, then run etcdctl cluster-version raise"
-    )]
+    #[error("the v3 API needs cluster version 3")]
     NotEnabled,
     #[error("etcdserver: key is not provided")]
     EmptyKey,
@@ -47,9 +45,7 @@ pub enum Error {
     RoleNotFound,
     #[error("etcdserver: permission is not granted to the role")]
     PermissionNotGranted,
-    #[error(
-        "the role guest cannot have v3 ranges below cluster version 5: use another role, or run etcdctl cluster-version raise"
-    )]
+    #[error("the role guest cannot have v3 ranges below cluster version 5")]
     GuestRole,
     #[error("too many or too long ranges: a role has up to 1000, with keys of up to 4096 bytes")]
     TooManyGrants,

@@ -41,7 +41,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 
 use oxetcd_base::access::ranges::Grants;
-use oxetcd_base::cluster::{ClusterVersion, MemberId};
+use oxetcd_base::cluster::MemberId;
 
 pub use codec::encode;
 pub(crate) use command::Submission;
@@ -58,6 +58,7 @@ pub use watch::{Notice, WatchError, WatchEvent, WatchSpec, WatchStream};
 pub use watch_index::{WatchId, WatchIndex};
 
 use super::Store;
+use crate::migrate::Feature;
 pub use request::to_op;
 
 /// The replicated state of the v3 API.
@@ -92,7 +93,7 @@ impl State {
 
 impl Store {
     pub fn has_v3(&self) -> bool {
-        self.version >= ClusterVersion::V3
+        self.accepts(Feature::V3Commands)
     }
 
     /// Returns the v3 keys, including the old versions that compaction has not freed.

@@ -7,13 +7,13 @@ use bytes::Bytes;
 
 use oxetcd_base::access::Principal;
 use oxetcd_base::access::ranges::Permission;
-use oxetcd_base::cluster::ClusterVersion;
 use oxetcd_fleet::renewal::Renewal;
 
 use super::codec::{caller, integer, put_caller, put_integer};
 use super::{Error, LeaseId, Renewals, Reply};
 use crate::encoding::binary::{Malformed, Reader, put_length};
 use crate::encoding::kind;
+use crate::migrate::Feature;
 use crate::{ClusterTime, CommandId, Store};
 
 impl Renewals {
@@ -42,7 +42,7 @@ impl Renewals {
 impl Store {
     /// Fails unless the cluster version supports batched renewals and the caller may renew all of the leases.
     pub fn authorize_renewals(&self, renewals: &Renewals) -> Result<(), Error> {
-        if self.version < ClusterVersion::V4 {
+        if !self.accepts(Feature::LeaseRenewals) {
             return Err(Error::NotEnabled);
         }
 

@@ -265,7 +265,7 @@ fn the_record_of_cas_needs_version_8_and_keeps_its_bytes() {
     let changes = changes_of_version_8();
     let mut old = secured_at(ClusterVersion::V7, &[]);
     for change in &changes[1..] {
-        assert_eq!(old.change_hosts(change), Err(HostRefusal::NoCaRecord));
+        assert_eq!(old.change_hosts(change), Err(HostRefusal::OldVersion));
     }
 
     // The two commands, and the end of the hosts in the image.

@@ -10,9 +10,6 @@ pub const HOST: &str = "${host}";
 /// The reason for refusing a pattern that would give a host the keys of another.
 pub const AMBIGUOUS: &str = "${host} must be in one key, or in a prefix with a / after it, such as /web/${host}/*: otherwise w1 would get the keys of w10";
 
-/// The reason for refusing the variable while some members would take it literally.
-pub const NEEDS_VERSION: &str = "${host} in a role needs cluster version 5: upgrade all members, and run etcdctl cluster-version raise";
-
 /// Returns whether a text has the variable.
 pub(crate) fn is_in(text: &[u8]) -> bool {
     split(text).is_some()

@@ -9,7 +9,6 @@ use imbl::{OrdMap, OrdSet};
 pub use super::caller::{HostIdentity, KeyId};
 use super::cas::CaRecord;
 use super::{Permissions, Principal};
-use crate::cluster::ClusterVersion;
 use crate::cluster::join_token::{P256Key, ShortId};
 
 /// The largest number of hosts, and of revoked tokens.
@@ -166,14 +165,9 @@ pub enum HostRefusal {
         "the cluster has reached its limit of {REVOKED_KEYS_MAX} revoked keys: leave this host revoked, and use another name"
     )]
     TooManyRevokedKeys,
-    #[error(
-        "the dates and lifetimes of enrolments need cluster version 5: upgrade all members, and run etcdctl cluster-version raise"
-    )]
+    /// Only the replay of an old log gives this refusal.
+    #[error("the cluster version does not support this change")]
     OldVersion,
-    #[error(
-        "replacing the secret needs cluster version 8: upgrade all members, then run etcdctl cluster-version raise"
-    )]
-    NoCaRecord,
     #[error("the secret was dropped, and never works again: use the current one")]
     DroppedSecret,
     #[error("the join token {0} was revoked: make another with etcdctl token new")]
@@ -199,8 +193,8 @@ pub enum HostRefusal {
 }
 
 impl HostChange {
-    /// Returns whether members below cluster version 5 cannot decode it.
-    pub fn needs_version_5(&self) -> bool {
+    /// Returns whether it has the dates, lifetimes or certificates of an enrolment.
+    pub fn has_terms(&self) -> bool {
         matches!(
             self,
             Self::Enrol { terms: Some(_), .. }
@@ -439,10 +433,10 @@ impl Hosts {
         Ok(())
     }
 
-    /// Carries out [`HostChange::Forget`].
-    pub fn forget(&mut self, name: &str, version: ClusterVersion) -> Result<(), HostRefusal> {
+    /// Carries out [`HostChange::Forget`]. If revocation `is_final`, the keys of a revoked host stay refused.
+    pub fn forget(&mut self, name: &str, is_final: bool) -> Result<(), HostRefusal> {
         let host = self.require(name)?.clone();
-        if host.is_revoked && version >= ClusterVersion::V5 {
+        if host.is_revoked && is_final {
             if self.revoked_keys.len() >= REVOKED_KEYS_MAX {
                 return Err(HostRefusal::TooManyRevokedKeys);
             }

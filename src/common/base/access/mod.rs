@@ -24,7 +24,7 @@ pub use caller::{Principal, Subject, hash_key};
 pub use change::{Change, Refusal};
 pub use need::Need;
 pub use permissions::Permissions;
-pub use rules::{Rules, User};
+pub use rules::{Rules, User, check_plain_name};
 
 /// The name of the user that must exist before access control is enabled, and of the role that may do everything.
 pub const ROOT: &str = "root";

@@ -3,17 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Change, GUEST, Need, Permissions, Principal, ROOT, Refusal, Subject};
-use crate::cluster::ClusterVersion;
 
 /// The largest number of users, of roles, and of what one user or role has; every member checks them the same way.
 const COUNT_MAX: usize = 10_000;
 
-/// The longest name of a user or a role, and the longest pattern, in bytes.
-const NAME_BYTES_MAX: usize = 128;
+/// The longest plain name, and the longest pattern, in bytes.
+const PLAIN_NAME_BYTES_MAX: usize = 128;
 const PATTERN_BYTES_MAX: usize = 4097;
 
-/// The longest name from cluster version 5, in bytes. A token has the name, and must fit into a header.
-const LONG_NAME_BYTES_MAX: usize = 1024;
+/// The longest name of a user or a role, in bytes. A token has the name, and must fit into a header.
+const NAME_BYTES_MAX: usize = 1024;
 
 /// Users and roles, and whether access control is enabled.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -162,17 +161,12 @@ impl Rules {
             })
     }
 
-    /// Carry out a change by the rules of cluster version 1. Returns whether it created something.
+    /// Carries out a change. Returns whether it created something.
     ///
     /// # Errors
     ///
     /// [`Refusal`]: the change is not possible; nothing was changed.
     pub fn apply(&mut self, change: &Change) -> Result<bool, Refusal> {
-        self.apply_at(ClusterVersion::V1, change)
-    }
-
-    /// Carries out a change by the rules of a cluster version, as [`Rules::apply`] does.
-    pub fn apply_at(&mut self, version: ClusterVersion, change: &Change) -> Result<bool, Refusal> {
         match change {
             Change::Enable => self.enable()?,
             Change::Disable if !self.enabled => return Err(Refusal::AlreadyDisabled),
@@ -182,7 +176,7 @@ impl Rules {
                 password,
                 roles,
             } => {
-                self.create_user(version, name, password, roles)?;
+                self.create_user(name, password, roles)?;
                 return Ok(true);
             }
             Change::UpdateUser {
@@ -190,7 +184,7 @@ impl Rules {
                 password,
                 grant,
                 revoke,
-            } => self.update_user(version, name, password.as_deref(), grant, revoke)?,
+            } => self.update_user(name, password.as_deref(), grant, revoke)?,
             Change::RemoveUser(name) if self.enabled && name == ROOT => {
                 return Err(Refusal::RootUser);
             }
@@ -198,13 +192,12 @@ impl Rules {
                 let removed = self.users.remove(name);
                 removed.ok_or_else(|| Refusal::UnknownUser(name.clone()))?;
             }
-            Change::CreateRole { name, .. } if name == ROOT && version >= ClusterVersion::V4 => {
-                self.create_role(version, name, &Permissions::default())?;
+            Change::CreateRole { name, .. } if name == ROOT => {
+                self.create_role(name, &Permissions::default())?;
                 return Ok(true);
             }
-            Change::CreateRole { name, .. } if name == ROOT => return Err(Refusal::RootRole),
             Change::CreateRole { name, permissions } => {
-                self.create_role(version, name, permissions)?;
+                self.create_role(name, permissions)?;
                 return Ok(true);
             }
             Change::UpdateRole {
@@ -212,9 +205,7 @@ impl Rules {
                 grant,
                 revoke,
             } => self.update_role(name, grant, revoke)?,
-            Change::RemoveRole(name)
-                if name == ROOT && (self.enabled || version < ClusterVersion::V4) =>
-            {
+            Change::RemoveRole(name) if name == ROOT && self.enabled => {
                 return Err(Refusal::RootRole);
             }
             Change::RemoveRole(name) => {
@@ -227,8 +218,8 @@ impl Rules {
 
     /// Enables access control.
     ///
-    /// A missing role `guest` gets all permissions, because the logs of earlier releases must give the same rules on every
-    /// member. A member therefore creates that role without permissions before it proposes this change.
+    /// A missing role `guest` gets all permissions, because that is the rule of cluster version 9, which 0.8.0 applies
+    /// to the same log. A member therefore creates that role without permissions before it proposes this change.
     fn enable(&mut self) -> Result<(), Refusal> {
         if self.enabled {
             return Err(Refusal::AlreadyEnabled);
@@ -244,7 +235,6 @@ impl Rules {
 
     fn create_user(
         &mut self,
-        version: ClusterVersion,
         name: &str,
         password: &str,
         roles: &BTreeSet<String>,
@@ -255,18 +245,9 @@ impl Rules {
         if password.is_empty() {
             return Err(Refusal::NoPassword(name.to_owned()));
         }
-        // The common name of a certificate may have a colon. Such a user cannot use basic authentication.
-        check_name_without(
-            version,
-            name,
-            if version >= ClusterVersion::V2 {
-                &['/']
-            } else {
-                &['/', ':']
-            },
-        )?;
+        check_name(name)?;
         for role in roles {
-            self.check_granted_role(version, role)?;
+            self.check_granted_role(role)?;
         }
         let mut roles = roles.clone();
         if name == ROOT {
@@ -285,7 +266,6 @@ impl Rules {
 
     fn update_user(
         &mut self,
-        version: ClusterVersion,
         name: &str,
         password: Option<&str>,
         grant: &BTreeSet<String>,
@@ -295,7 +275,7 @@ impl Rules {
         let user = user.ok_or_else(|| Refusal::UnknownUser(name.to_owned()))?;
         let mut changed = user.clone();
         for role in grant {
-            self.check_granted_role(version, role)?;
+            self.check_granted_role(role)?;
             if !changed.roles.insert(role.clone()) {
                 return Err(Refusal::Granted(format!("role {role}")));
             }
@@ -321,16 +301,11 @@ impl Rules {
         Ok(())
     }
 
-    fn create_role(
-        &mut self,
-        version: ClusterVersion,
-        name: &str,
-        permissions: &Permissions,
-    ) -> Result<(), Refusal> {
+    fn create_role(&mut self, name: &str, permissions: &Permissions) -> Result<(), Refusal> {
         if self.roles.contains_key(name) {
             return Err(Refusal::RoleExists(name.to_owned()));
         }
-        check_name(version, name)?;
+        check_name(name)?;
         check_permissions(permissions)?;
         check_count(self.roles.len() + 1)?;
         self.roles.insert(name.to_owned(), permissions.clone());
@@ -370,11 +345,11 @@ impl Rules {
     }
 
     /// Checks the name of a role for a user. One that was taken over from etcd may have any length.
-    fn check_granted_role(&self, version: ClusterVersion, role: &str) -> Result<(), Refusal> {
-        if version >= ClusterVersion::V5 && self.roles.contains_key(role) {
+    fn check_granted_role(&self, role: &str) -> Result<(), Refusal> {
+        if self.roles.contains_key(role) {
             return Ok(());
         }
-        check_name(version, role)
+        check_name(role)
     }
 
     fn next_password(&mut self) -> u64 {
@@ -383,29 +358,29 @@ impl Rules {
     }
 }
 
-/// Checks a name. From cluster version 5 it may have any character, as in etcd 3.
-fn check_name(version: ClusterVersion, name: &str) -> Result<(), Refusal> {
-    check_name_without(version, name, &['/', ':'])
-}
-
-fn check_name_without(
-    version: ClusterVersion,
-    name: &str,
-    forbidden: &[char],
-) -> Result<(), Refusal> {
-    if version >= ClusterVersion::V5 {
-        let is_valid = (1..=LONG_NAME_BYTES_MAX).contains(&name.len());
-        return is_valid.then_some(()).ok_or(Refusal::Invalid(
+/// Checks a name, which may have any character, as in etcd 3.
+fn check_name(name: &str) -> Result<(), Refusal> {
+    if !(1..=NAME_BYTES_MAX).contains(&name.len()) {
+        return Err(Refusal::Invalid(
             "not a valid name: it must have 1 to 1024 bytes",
         ));
     }
+    Ok(())
+}
+
+/// Checks that a name is short, is neither `.` nor `..`, and has no control character and none of `forbidden`.
+///
+/// # Errors
+///
+/// [`Refusal::InvalidName`].
+pub fn check_plain_name(name: &str, forbidden: &[char]) -> Result<(), Refusal> {
     let is_valid = !name.is_empty()
-        && name.len() <= NAME_BYTES_MAX
+        && name.len() <= PLAIN_NAME_BYTES_MAX
         && !matches!(name, "." | "..")
         && !name.contains(|c: char| forbidden.contains(&c) || c.is_control());
     is_valid
         .then_some(())
-        .ok_or_else(|| Refusal::InvalidName(name.chars().take(NAME_BYTES_MAX).collect()))
+        .ok_or_else(|| Refusal::InvalidName(name.chars().take(PLAIN_NAME_BYTES_MAX).collect()))
 }
 
 fn check_permissions(permissions: &Permissions) -> Result<(), Refusal> {

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::cluster::ClusterVersion;
 
 fn set(names: &[&str]) -> BTreeSet<String> {
     names.iter().map(|&name| name.to_owned()).collect()
@@ -166,9 +165,10 @@ fn a_refused_change_changes_nothing() {
         (Change::Enable, Refusal::NoRootUser),
         (Change::Disable, Refusal::AlreadyDisabled),
         (create_user("u", &[]), Refusal::UserExists(named("u"))),
-        (create_user("a/b", &[]), Refusal::InvalidName(named("a/b"))),
-        (create_user("a:b", &[]), Refusal::InvalidName(named("a:b"))),
-        (create_user("", &[]), Refusal::InvalidName(named(""))),
+        (
+            create_user("", &[]),
+            Refusal::Invalid("not a valid name: it must have 1 to 1024 bytes"),
+        ),
         (update_user("w", &[], &[]), Refusal::UnknownUser(named("w"))),
         (
             update_user("u", &["x", "r"], &[]),
@@ -186,7 +186,6 @@ fn a_refused_change_changes_nothing() {
             Change::RemoveUser(named("w")),
             Refusal::UnknownUser(named("w")),
         ),
-        (create_role(ROOT, &[], &[]), Refusal::RootRole),
         (create_role("r", &[], &[]), Refusal::RoleExists(named("r"))),
         (create_role("s", &[""], &[]), Refusal::EmptyPattern),
         (
@@ -198,7 +197,10 @@ fn a_refused_change_changes_nothing() {
             Refusal::Unchanged(named("role r")),
         ),
         (update_role(ROOT, none(), none()), Refusal::RootRole),
-        (Change::RemoveRole(named(ROOT)), Refusal::RootRole),
+        (
+            Change::RemoveRole(named(ROOT)),
+            Refusal::UnknownRole(named(ROOT)),
+        ),
         (
             Change::RemoveRole(named("s")),
             Refusal::UnknownRole(named("s")),
@@ -290,13 +292,9 @@ fn a_role_with_the_host_variable_equals_one_with_the_name() {
 }
 
 #[test]
-fn any_name_is_valid_from_version_5() {
+fn a_name_may_have_any_character() {
     for change in [create_user("a/b", &[]), create_user("a", &["team:ro"])] {
         let mut rules = Rules::default();
-        assert!(matches!(
-            rules.apply_at(ClusterVersion::V4, &change),
-            Err(Refusal::InvalidName(_))
-        ));
-        assert_eq!(rules.apply_at(ClusterVersion::V5, &change), Ok(true));
+        assert_eq!(rules.apply(&change), Ok(true));
     }
 }

@@ -22,7 +22,7 @@ impl Permit {
     }
 }
 
-/// A change of the permits in the log, from cluster version 4.
+/// A change of the permits in the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PermitChange {
     /// Adds a permit, or replaces the one with its id.

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use oxetcd_base::access::ranges::KeyRange;
-use oxetcd_base::access::{Change, Permissions, Rules, host_variable};
+use oxetcd_base::access::{
+    Change, Permissions, ROOT, Refusal, Rules, check_plain_name, host_variable,
+};
 use oxetcd_base::yaml::node::{Entry, Node};
 use oxetcd_base::yaml::report::{Report, quoted};
 
@@ -19,11 +21,18 @@ pub fn read(node: &Node, report: &mut Report) -> BTreeMap<String, Permissions> {
             name: role.written.to_owned(),
             permissions: read_role(&role, report),
         };
-        if let Err(refusal) = rules.apply(&change) {
+        if let Err(refusal) = check_name(role.written).and_then(|()| rules.apply(&change)) {
             report.error(role.position, refusal.to_string());
         }
     }
     rules.roles
+}
+
+fn check_name(name: &str) -> Result<(), Refusal> {
+    if name == ROOT {
+        return Err(Refusal::RootRole);
+    }
+    check_plain_name(name, &['/', ':'])
 }
 
 fn read_role(role: &Entry<'_>, report: &mut Report) -> Permissions {

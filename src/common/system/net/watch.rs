@@ -1,4 +1,4 @@
-//! The extensions of watches between our members and our clients. Other servers, and releases up to 0.3.0, have none of them.
+//! The extensions of watches between our members and our clients. Other servers have none of them.
 
 use hyper::HeaderMap;
 use hyper::header::USER_AGENT;

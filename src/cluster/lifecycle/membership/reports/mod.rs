@@ -42,7 +42,7 @@ use super::links::RequestLinks;
 use super::queue::list_records;
 use super::requests::decode_response;
 
-/// The first byte of an administrative request for reports. An earlier release refuses it as invalid.
+/// The first byte of an administrative request for reports.
 pub(super) const READ_REPORTS: u8 = 6;
 
 /// The time between two exchanges that no client has asked for; half of the time after which a host is silent.
@@ -98,7 +98,7 @@ enum Query {
     After(String),
     /// The entries with these sorted names and their reports, as far as they fit.
     Reports(Vec<String>),
-    /// The milliseconds since this instance of a host's daemon was heard, if it was. From cluster version 5 on.
+    /// The milliseconds since this instance of a host's daemon was heard, if it was.
     Instance(String, u64),
     /// A notice that this member has changed reports of the hosts with these sorted names. From 0.4.0 on.
     Changed(String, Vec<String>),

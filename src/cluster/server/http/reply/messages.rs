@@ -107,7 +107,6 @@ pub(in crate::http) fn refused_host(error: &HostError) -> Reply {
             | R::TooMany
             | R::TooManyRevokedKeys
             | R::OldVersion
-            | R::NoCaRecord
             | R::DroppedSecret,
         ) => StatusCode::CONFLICT,
         E::ForeignToken

@@ -31,7 +31,7 @@ pub use service::{
 };
 pub use sockets::{SocketError, Sockets};
 
-/// The first word of the status of a member that has a leader. `etcdctl recover` reads it, also from earlier releases.
+/// The first word of the status of a member that has a leader. `etcdctl recover` reads it.
 pub const LEADER: &str = "leader";
 pub const FOLLOWER: &str = "follower";
 

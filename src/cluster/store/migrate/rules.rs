@@ -1,0 +1,64 @@
+//! The rules by which old cluster versions give an accepted command another result. Each is a named branch at the place
+//! where the command is applied.
+
+use oxetcd_base::cluster::ClusterVersion;
+
+use crate::Store;
+
+/// A rule that the store follows from some cluster version on.
+#[derive(Clone, Copy)]
+pub(crate) enum Rule {
+    /// An in-order name follows the last one in its directory, even if that is above the store index.
+    InOrderNamesFollowLast,
+    /// A full quota refuses only the writes that enlarge the store.
+    QuotaRefusesOnlyGrowth,
+    /// A certificate whose name is that of no user has no rights.
+    CertificatesNeedUsers,
+    /// The maintenance command does not compact, because the leader proposes compactions separately.
+    SeparateCompactions,
+    /// Administrative actions are recorded in the audit log.
+    ActionsAreRecorded,
+    /// `${host}` in a role stands for the name of the calling host, and is not literal text.
+    HostVariableExpands,
+    /// With managed TLS, a change of a role's v2 paths also changes its v3 ranges.
+    RangesFollowPaths,
+    /// The keys of a revoked host stay refused after the host is forgotten.
+    RevocationIsFinal,
+    /// An enrolment records the token that it has used.
+    TokensAreRecorded,
+    /// A tracked write leaves a proof of who was allowed to make it.
+    WritesLeaveProofs,
+    /// An audit record keeps its field `since`.
+    RecordsKeepSince,
+    /// After a recovery whose clock was before the epoch, the IDs of the audit log still jump.
+    EarlyRecoveriesSkipIds,
+    /// A client may repeat a compaction that the leader has already made automatically.
+    ClientsCompactAfterLeader,
+    /// An automatic undo has the time of the leader's decision, and not that of the store's clock.
+    UndoHasLeadersTime,
+}
+
+impl Rule {
+    /// Returns the first cluster version that follows it.
+    fn since(self) -> ClusterVersion {
+        match self {
+            Self::InOrderNamesFollowLast | Self::QuotaRefusesOnlyGrowth => ClusterVersion::V2,
+            Self::CertificatesNeedUsers | Self::SeparateCompactions => ClusterVersion::V4,
+            Self::ActionsAreRecorded
+            | Self::HostVariableExpands
+            | Self::RangesFollowPaths
+            | Self::RevocationIsFinal
+            | Self::TokensAreRecorded => ClusterVersion::V5,
+            Self::WritesLeaveProofs | Self::RecordsKeepSince => ClusterVersion::V6,
+            Self::EarlyRecoveriesSkipIds => ClusterVersion::V7,
+            Self::ClientsCompactAfterLeader | Self::UndoHasLeadersTime => ClusterVersion::V9,
+        }
+    }
+}
+
+impl Store {
+    /// Returns whether the store's cluster version follows `rule`. It always does once the member serves.
+    pub(crate) fn follows(&self, rule: Rule) -> bool {
+        self.version >= rule.since()
+    }
+}

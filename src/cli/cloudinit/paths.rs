@@ -7,15 +7,6 @@ use oxetcd_hookfile::schema::opt_in::OPT_IN_FILE;
 // A path is normalized as a key is. In particular, a `..` at the root is dropped.
 pub(super) use oxetcd_client::clean_key as clean;
 
-/// The directories of unit files and their drop-ins, with the highest precedence first.
-pub(crate) const UNIT_DIRECTORIES: [&str; 5] = [
-    "/etc/systemd/system",
-    "/run/systemd/system",
-    "/usr/local/lib/systemd/system",
-    "/usr/lib/systemd/system",
-    "/lib/systemd/system",
-];
-
 /// The file to which the host's addresses are exported for other programs.
 pub(crate) const ENVIRONMENT: &str = "/etc/environment";
 

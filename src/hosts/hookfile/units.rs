@@ -4,7 +4,7 @@ use std::path::Path;
 
 use crate::schema::file::Hook;
 
-/// The directories from which systemd reads the system's units.
+/// The directories from which systemd reads the system's units, with the highest precedence first.
 pub const UNIT_DIRECTORIES: [&str; 5] = [
     "/etc/systemd/system",
     "/run/systemd/system",

@@ -5,6 +5,7 @@ use std::io::{self, IsTerminal, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use oxetcd_hookfile::units::UNIT_DIRECTORIES;
 use oxetcd_system::config::sources::file::SYSTEM_PATH;
 use oxetcd_system::host::stderr;
 
@@ -145,7 +146,7 @@ impl<'o> Host<'o> {
     }
 
     fn list_drop_ins(&self) -> Vec<String> {
-        let directories = paths::UNIT_DIRECTORIES.into_iter();
+        let directories = UNIT_DIRECTORIES.into_iter();
         directories
             .flat_map(|directory| self.list_entries(directory, ".service.d"))
             .flat_map(|directory| self.list_entries(&directory, ".conf"))

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use oxetcd_base::util::unit_file::list_directives;
+use oxetcd_hookfile::units::UNIT_DIRECTORIES;
 use oxetcd_system::host::systemd::PACKAGED_UNIT;
 
 use super::announce::{Announcements, announcer, to_wants_link};
@@ -195,7 +196,7 @@ impl Plan {
         // Reads the unit file if `suffix` is empty, and otherwise a drop-in, from the place that takes precedence.
         let read = |suffix: &str| {
             let mut places = names.iter().flat_map(|name| {
-                paths::UNIT_DIRECTORIES.map(|directory| format!("{directory}/{name}{suffix}"))
+                UNIT_DIRECTORIES.map(|directory| format!("{directory}/{name}{suffix}"))
             });
             places.find_map(|path| match self.find_write(&path) {
                 Some(file) => Some(String::from_utf8_lossy(&file.content).into_owned()),

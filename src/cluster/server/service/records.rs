@@ -218,7 +218,7 @@ impl Service {
         if is_bystander(&store, &host.name) {
             return Ok(self
                 .bystanders
-                .take_step(&store, (group, host.name), request)?);
+                .take_step(&store, (group, host.name), &request)?);
         }
 
         if !store.has_shared_queue() {

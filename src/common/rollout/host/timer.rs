@@ -4,7 +4,9 @@ use std::time::{Duration, Instant};
 
 use oxetcd_base::util::backoff::Backoff;
 
-const RETRIES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
+const DELAY_MAX: Duration = Duration::from_secs(60);
+
+const RETRIES: Backoff = Backoff::new(Duration::from_secs(1), DELAY_MAX);
 
 /// A retry timer with exponential backoff.
 #[derive(Clone, Copy, Debug, Default)]
@@ -29,6 +31,12 @@ impl RetryTimer {
     pub(super) fn back_off(&mut self, now: Instant) {
         self.at = Some(now + self.next_delay());
         self.failures = self.failures.saturating_add(1);
+    }
+
+    /// Replaces the delay after the latest failure by that of a backoff which begins with `first`.
+    pub(super) fn prolong(&mut self, first: Duration, now: Instant) {
+        let earlier = self.failures.saturating_sub(1);
+        self.at = Some(now + Backoff::new(first, DELAY_MAX).delay_after(earlier));
     }
 
     pub(super) fn until(at: Instant) -> Self {

@@ -301,6 +301,11 @@ impl Deployer {
                     self.machine.forgo_rollback();
                 }
                 self.machine.applied(outcome.clone(), now);
+                if matches!(outcome, TrialOutcome::Postponed(_))
+                    && trial.running == Some(Step::Withdraw)
+                {
+                    self.machine.pause_after_withdrawal(now);
+                }
                 if let (Err(fault), TrialOutcome::Failed(_) | TrialOutcome::Untouched(_)) =
                     (result, &outcome)
                 {

@@ -32,12 +32,12 @@ pub(super) const PRECEDENCE_MAX: Duration = Duration::from_secs(30);
 /// restore that lost the request, and from a missed status update.
 pub(super) const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The ratio of the pause after a postponed turn to the duration of that turn, during which the
-/// instance may have been withdrawn in vain.
-const POSTPONEMENT_FACTOR: u32 = 3;
+/// The ratio of the first pause after a futile withdrawal to the duration of that turn.
+const WITHDRAWAL_PAUSE_FACTOR: u32 = 3;
 
-/// The limit of that pause. The backoff of repeated attempts may exceed it.
-const POSTPONEMENT_PAUSE_MAX: Duration = Duration::from_secs(20);
+/// The bounds of that first pause. Even a short withdrawal makes every working balancer reload twice.
+const WITHDRAWAL_PAUSE_MIN: Duration = Duration::from_secs(5);
+const WITHDRAWAL_PAUSE_MAX: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Options {
@@ -618,7 +618,6 @@ impl Machine {
                     self.inability = Some(reason);
                 }
                 self.progress = before;
-                return self.pause_after_postponement(now);
             }
             TrialOutcome::Unable(reason)
                 if before.unfinished().is_none() && self.queue_status.is_some() =>
@@ -639,12 +638,15 @@ impl Machine {
         self.applying.back_off(now);
     }
 
-    fn pause_after_postponement(&mut self, now: Instant) {
-        let held = self.granted_at.map(|granted| now.duration_since(granted));
-        let pause = POSTPONEMENT_PAUSE_MAX.min(held.unwrap_or_default() * POSTPONEMENT_FACTOR);
+    /// Prolongs the pause after a turn that was postponed during the withdrawal of its instances.
+    pub(crate) fn pause_after_withdrawal(&mut self, now: Instant) {
+        let Some(granted_at) = self.granted_at else {
+            return;
+        };
 
-        self.applying.back_off(now);
-        self.applying.at = self.applying.at.max(Some(now + pause));
+        let first = now.duration_since(granted_at) * WITHDRAWAL_PAUSE_FACTOR;
+        let first = first.clamp(WITHDRAWAL_PAUSE_MIN, WITHDRAWAL_PAUSE_MAX);
+        self.applying.prolong(first, now);
     }
 
     /// Keeps the files of the running change in place even if it fails.

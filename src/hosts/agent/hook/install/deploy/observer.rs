@@ -188,7 +188,8 @@ impl ServiceObserver {
         observed.is_cluster_down = cluster.is_down;
         observed.is_daemon_down = match &report {
             Ok(report) => is_incomplete(report, Timestamp::now()),
-            Err(error) => error.kind() == ErrorKind::NotConnected,
+            // Without a report, an instance that is still announced would pass for withdrawn.
+            Err(_) => true,
         };
 
         for service in &self.services {

@@ -34,9 +34,9 @@ impl Applier {
         let plan = &self.plan;
         let report = match read_complete_report(&self.client).await {
             Ok(report) => report,
-            Err(error) if must_withdraw && error.kind() == io::ErrorKind::NotConnected => {
+            Err(error) if must_withdraw => {
                 return Err(ApplyError::Postponed(format!(
-                    "cannot withdraw the services without the etcd of this host ({error}); start it, or set `withdraw: false`"
+                    "cannot withdraw the services without the report of this host's etcd ({error}); correct that, or set `withdraw: false`"
                 )));
             }
             Err(error) => {

@@ -213,7 +213,8 @@ def test_a_removal_of_the_primary_or_of_the_last_healthy_instance_needs_force(da
     wait_for(lambda: site.list_instances() == set(), "the instance on w2 is retired")
 
 
-def test_an_undo_retires_the_primary_only_after_a_switchover(database):
+@pytest.mark.parametrize("switches_over", [True, False])
+def test_an_undo_retires_the_primary_only_after_a_switchover_or_a_stop(database, switches_over):
     site = database.site
     for hosts in (["w1", "w2"], HOSTS):
         database.placement = {"shop": hosts}
@@ -222,10 +223,20 @@ def test_an_undo_retires_the_primary_only_after_a_switchover(database):
     database.promote("w3")
     database.wait_for_mark("w3")
 
-    assert "w3 has the primary of shop; switch over" in site.ctl("undo", str(change), "--wait", status=FAILED)
+    refusal = site.ctl("undo", str(change), "--wait", status=FAILED)
+    assert "w3 has the primary of shop; switch over, or stop the service there to accept the outage" in refusal
     assert ("shop", "w3") in site.list_instances()
-    database.promote("w1")
-    wait_for(lambda: ("shop", "w3") not in site.list_instances(), "the replica is retired")
+
+    def count_retirements():
+        return site.processes.read_log("w3-hooks").count("shop: retired")
+
+    earlier = count_retirements()
+    if switches_over:
+        database.promote("w1")
+    else:
+        site.hosts["w3"].run("systemctl", "stop", "shop")
+    wait_for(lambda: count_retirements() > earlier, "the service is retired")
+    assert ("shop", "w3") not in site.list_instances()
 
 
 def test_the_primary_waits_while_the_disk_of_the_balancer_is_full(programs, processes, tmp_path):

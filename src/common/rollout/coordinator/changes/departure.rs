@@ -168,7 +168,7 @@ impl<'a> Departure<'a> {
         // A retirement may leave the unit running, so nothing would fail over from the primary.
         let Some(required) = turns.find_unmet_minimum(host, &to_key(host), keepers) else {
             let reason = format!(
-                "{host} has the primary of {service}; switch over, or stop the service there"
+                "{host} has the primary of {service}; switch over, or stop the service there to accept the outage"
             );
             let is_primary = turns.is_serving_primary(host, &to_key(host));
             return is_primary.then(|| to_wait(reason, true));
@@ -192,8 +192,9 @@ impl<'a> Departure<'a> {
         } else {
             format!("{host} has the last healthy instance of {service}")
         };
-        let reason =
-            format!("{need}; repair or add an instance, or give the service back to {host}");
+        let reason = format!(
+            "{need}; repair or add an instance, or give the service back to {host}, or stop it there to accept the outage"
+        );
         Some(to_wait(reason, hopeful.count() < required))
     }
 

@@ -6,6 +6,7 @@ import time
 import pytest
 from fixture.backends import QUICK_ANNOUNCER, Site
 from fixture.balanced import BalancedSite, to_gate
+from fixture.fleet import request
 from fixture.processes import TIMEOUT, wait_for
 from fixture.sites import FAILED, MISTAKE, REFUSED
 
@@ -191,6 +192,30 @@ def test_a_drain_of_the_primary_needs_a_switchover_or_force(database):
     site.ctl("host", "drain", "w1")
     site.ctl("host", "drain", "w2", "--force")
     assert site.list_instances() == {("shop", "w3")}
+
+
+def test_a_drain_and_a_removal_see_a_switchover_that_no_check_has_shown_yet(database):
+    site = database.site
+    slow_check = PRIMARY | {"interval": 6, "timeout": 1}
+    database.write("one", primary=slow_check)
+    site.apply()
+    database.wait_for_mark("w1")
+
+    # Each switchover directly follows the check that has shown the previous one.
+    database.promote("w3")
+    database.wait_for_mark("w3")
+    database.promote("w2")
+    assert "w2 has the primary" in site.ctl("host", "drain", "w2", status=REFUSED)
+
+    database.promote("w1")
+    status, body = request(site.member.as_root(), "PUT", "/v2/hosts/w1/drain", json.dumps({"cause": "operator", "reason": "a test"}))[:2]
+    assert status == 409 and "w1 has the primary" in str(body)
+
+    database.placement = {"shop": ["w1", "w2"]}
+    database.write("one", primary=slow_check)
+    database.promote("w3")
+    assert "w3 has the primary of shop" in site.attempt("apply", ".").stderr
+    assert site.list_instances() == {("shop", name) for name in HOSTS}
 
 
 def test_a_removal_of_the_primary_or_of_the_last_healthy_instance_needs_force(database):

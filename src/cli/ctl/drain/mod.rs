@@ -12,6 +12,7 @@ use oxetcd_agent::drain::DrainWatch;
 use oxetcd_agent::reboot::describe_wait;
 use oxetcd_base::util::escape::escape_controls;
 use oxetcd_client::Fault;
+use oxetcd_fleet::report::PrimaryFacts;
 use oxetcd_fleet::report::view::Presence;
 use oxetcd_fleet::rollout::advice::format_host_command;
 use oxetcd_fleet::rollout::progress::INCOMPLETE_REPORT_ADVICE;
@@ -109,6 +110,15 @@ impl OperatorDrain<'_> {
                 "Host {name} drained; it does not report now, and complies once its etcd does"
             ),
         };
+
+        // The report of a host shows a switchover only after its next check.
+        if !self.is_forced
+            && let Some(host) = view.host(name)
+            && let Some(delay) = PrimaryFacts::find_detection_time(&host.items.services)
+        {
+            self.show_wait("the next checks show which host is the primary");
+            sleep(delay).await;
+        }
 
         let harm = self.request().await?;
         let done = self.add_warnings(done, harm);

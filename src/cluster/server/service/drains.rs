@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
 use oxetcd_base::access::{Need, Principal};
+use oxetcd_fleet::report::PrimaryFacts;
 use oxetcd_fleet::rollout::{
     Cause, Change, DrainCommand, FleetRequest, REBOOT_LOCK, RebootRequest, Refusal, Response,
     Verdict,
@@ -104,6 +105,18 @@ impl Service {
         reports: Option<&Reports>,
     ) -> Result<Response, RecordError> {
         let started = Instant::now();
+
+        // The report of a host shows a switchover only after its next check. A caller that does not let
+        // the member wait must allow for that itself.
+        let begins_drain = command.cause == Cause::Operator && command.reason.is_some();
+        if mode == DrainMode::Wait
+            && begins_drain
+            && let Some(reports) = reports
+            && let Some(delay) = PrimaryFacts::find_detection_time(&reports.list_services(&host).0)
+        {
+            sleep(delay.min(WAIT_MAX)).await;
+        }
+
         loop {
             let response = self.try_drain(&host, &command, mode, reports).await?;
             let Verdict::Wait(obstacle) = &response.verdict else {

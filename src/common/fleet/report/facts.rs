@@ -5,16 +5,20 @@
 
 use std::collections::BTreeSet;
 use std::ops::Not;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use oxetcd_base::api::Api;
 
-use super::{HealthRedirect, NAME_BYTES_MAX, clean, clean_all};
+use super::{ANNOUNCED, HealthRedirect, Item, NAME_BYTES_MAX, clean, clean_all};
 use crate::rollout::progress::HookProgress;
 
 /// The maximum number of units that one announcer reports.
 const UNITS_MAX: usize = 32;
+
+/// The time allowed for the result of a check to reach the members.
+const RESULT_DELAY: Duration = Duration::from_secs(1);
 
 /// The settings and the current state of an announcer, as included in its host's report.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,6 +75,19 @@ pub struct PrimaryFacts {
     pub is_primary: bool,
     /// The maximum interval between two results.
     pub period_ms: u64,
+}
+
+impl PrimaryFacts {
+    /// Returns the time after which the cluster knows of every switchover that has happened until now
+    /// at one of `services`. Returns `None` if none of them is announced with a check `primary`.
+    pub fn find_detection_time<'a>(
+        services: impl IntoIterator<Item = &'a Item>,
+    ) -> Option<Duration> {
+        let announced = services.into_iter().filter(|item| item.state == ANNOUNCED);
+        let checks = announced.filter_map(|item| item.announcer.as_ref()?.primary);
+        let period_ms = checks.map(|check| check.period_ms).max()?;
+        Some(Duration::from_millis(period_ms).saturating_add(RESULT_DELAY))
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

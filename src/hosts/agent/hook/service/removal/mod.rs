@@ -377,6 +377,7 @@ impl Removals {
             notify: Rc::clone(&self.notify),
             retirement: None,
             following: None,
+            has_awaited_primary: false,
         };
         task.show_start();
         self.tasks.spawn_local(task.run());

@@ -14,7 +14,9 @@ use tokio::time::timeout;
 
 use oxetcd_base::access::site_layout as layout;
 use oxetcd_base::util::backoff::Backoff;
+use oxetcd_client::report::read_own_report;
 use oxetcd_client::{Client, HistoryError, RecordError};
+use oxetcd_fleet::report::PrimaryFacts;
 use oxetcd_fleet::rollout::KeyScope;
 use oxetcd_fleet::rollout::order::{HookOrder, OrderQuery, OrderWait, RetirementQuery};
 use oxetcd_fleet::rollout::progress::{HookFailure, HookProgress};
@@ -34,6 +36,7 @@ use crate::hook::record::undo::{Undo, fetch_last_change, find_undo, find_undo_in
 use crate::hook::service::retirement::Retirement;
 use crate::hook::status::notify::Notify;
 use crate::hook::status::{self, HookStatus};
+use crate::services::is_named;
 
 const RETRIES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
@@ -57,6 +60,7 @@ pub(super) struct RemovalTask {
     /// The retirement is kept between attempts, so that its services stay withdrawn.
     pub(super) retirement: Option<Retirement>,
     pub(super) following: Option<Following>,
+    pub(super) has_awaited_primary: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -250,6 +254,7 @@ impl RemovalTask {
         }
 
         if self.retirement.is_none() {
+            Box::pin(self.await_primary_check()).await?;
             self.check_fleet_order().await?;
             if let (Some(site), None) = (self.hook.site_name(), &begun) {
                 let asking = find_undo_in_site(&self.client, site, &self.name);
@@ -319,6 +324,28 @@ impl RemovalTask {
         retirement.forget()?;
         self.notify.log(Some(&self.name), "retired");
         Ok(())
+    }
+
+    /// Waits until the cluster knows of every switchover that has preceded the removal, because the
+    /// retirement of a primary must wait.
+    async fn await_primary_check(&mut self) -> Result<(), ApplyError> {
+        if std::mem::replace(&mut self.has_awaited_primary, true) {
+            return Ok(());
+        }
+        // Without a report, the withdrawal fails later and names the cause.
+        let Ok(report) = read_own_report(&self.client).await else {
+            return Ok(());
+        };
+
+        let names = self.hook.turn.services.as_ref();
+        let affected = report.items.services.iter().filter(|announcer| {
+            names.is_none_or(|names| names.iter().any(|name| is_named(announcer, name)))
+        });
+        let delay = PrimaryFacts::find_detection_time(affected);
+        match delay {
+            Some(delay) if !self.sleep(delay).await => Err(ApplyError::Interrupted),
+            Some(_) | None => Ok(()),
+        }
     }
 
     fn to_query(&self) -> RetirementQuery {

@@ -114,6 +114,32 @@ def test_hooks_outlast_a_boot_without_a_cluster_and_an_empty_new_one(programs, p
         host.wait_for("up to date", "A2")
 
 
+@pytest.mark.parametrize("api", ["v2", "v3"])
+def test_only_a_keys_file_ends_the_hold_of_other_hooks_in_a_new_cluster(programs, processes, api):
+    group = HookGroup(programs, processes, api, size=0)
+    host = group.add_host("n1", group.member)
+    group.ctl("apply", group.commit(group.to_hook()))
+    host.wait_for("up to date", "A1")
+
+    group.member.stop()
+    shutil.rmtree(group.member.data)
+    group.fleet.start_member(group.member).wait_until_served()
+    wait_for_source(host, '"held"')
+
+    def list_stored():
+        return set(json.loads((host.state / "hooks-from.json").read_text())["hooks"])
+
+    other = json.dumps({"key": "/config/other", "command": "true"})
+    group.ctl("history", "track", HOOKS, *group.api_flags)
+    group.put(f"{HOOKS}/other.yaml", other)
+    wait_for(lambda: (host.state / "other.status").exists(), "the other hook runs")
+    assert '"held"' in (host.state / "hooks-from.status").read_text()
+    assert list_stored() == {"app", "other"}
+
+    group.ctl("apply", group.write({"value": "1"}, others={HOOKS: {"other.yaml": other + "\n"}}))
+    wait_for(lambda: list_stored() == {"other"}, "the hook that the file lacks is removed")
+
+
 def test_a_stored_hook_needs_a_verified_connection_and_the_opt_in(programs, processes):
     group = HookGroup(programs, processes, "v2")
     [host] = group.hosts

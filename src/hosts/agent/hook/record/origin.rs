@@ -10,8 +10,9 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+use oxetcd_base::api::Api;
 use oxetcd_base::util::user_file::excerpt;
-use oxetcd_client::Client;
+use oxetcd_client::{Client, HistoryError};
 use oxetcd_fleet::history::{HistoryEntry, HistoryQuery};
 use oxetcd_hookfile::schema::path_item::PathKind;
 use oxetcd_hookfile::schema::template::TemplateText;
@@ -183,35 +184,29 @@ pub(crate) fn find_hold(
     (!changes_nothing && !hold.is_accepted(&plan.state)).then_some(hold)
 }
 
-/// Fetches the prefixes to which a keys file has been applied, as far as `tree` has that change.
+/// Fetches the prefixes around `key` to which a keys file has been applied, up to `index`.
 /// Such a file lists all keys of its prefix, so a key that it lacks was left out on purpose.
 pub(crate) async fn fetch_applied_prefixes(
-    plan: &StatePlan,
-    tree: &Tree,
     client: &Client,
-) -> Vec<String> {
-    let mut applied = Vec::new();
-    for subject in plan.subjects() {
-        let query = HistoryQuery {
-            limit: None,
-            max_index: Some(tree.index),
-            ..HistoryQuery::last_change_of(subject.api, &subject.key)
-        };
-        // Without a response, the hook stays held.
-        let Ok(page) = Box::pin(client.fetch_history(&query)).await else {
-            continue;
-        };
+    api: Api,
+    key: &str,
+    index: u64,
+) -> Result<Vec<String>, HistoryError> {
+    let query = HistoryQuery {
+        limit: None,
+        max_index: Some(index),
+        ..HistoryQuery::last_change_of(api, key)
+    };
+    let page = Box::pin(client.fetch_history(&query)).await?;
 
-        // An apply tracks its prefixes, but so does `history track`, which writes no keys.
-        let prefixes = page.tracked.iter().map(|tracked| clean(&tracked.prefix));
-        let was_applied = |prefix: &String| {
-            page.changes
-                .iter()
-                .any(|change| is_apply_below(change, prefix))
-        };
-        applied.extend(prefixes.filter(was_applied));
-    }
-    applied
+    // An apply tracks its prefixes, but so does `history track`, which writes no keys.
+    let prefixes = page.tracked.iter().map(|tracked| clean(&tracked.prefix));
+    let was_applied = |prefix: &String| {
+        page.changes
+            .iter()
+            .any(|change| is_apply_below(change, prefix))
+    };
+    Ok(prefixes.filter(was_applied).collect())
 }
 
 /// Returns whether `change` has applied a keys file below `prefix`. The apply of a single key has no file.

@@ -18,7 +18,13 @@ impl Prepared {
     /// an apply has ended the hold.
     pub(crate) async fn consult(&mut self, plan: &StatePlan, tree: &Tree, client: &Client) {
         if self.hold.is_some() && tree.is_oxetcd && !plan.is_service() {
-            let applied = Box::pin(fetch_applied_prefixes(plan, tree, client)).await;
+            let mut applied = Vec::new();
+            for subject in plan.subjects() {
+                let fetching =
+                    fetch_applied_prefixes(client, subject.api, &subject.key, tree.index);
+                // Without a response, the hook stays held.
+                applied.extend(Box::pin(fetching).await.unwrap_or_default());
+            }
             if !applied.is_empty() {
                 self.hold = find_hold(plan, tree, self.files.as_deref().ok(), &applied);
             }

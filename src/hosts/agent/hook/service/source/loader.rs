@@ -103,9 +103,11 @@ impl Loader {
             ..Selection::default()
         };
 
+        let hooks = self.selection.hooks.values();
+        let clusters = hooks.map(|hook| hook.cluster.clone()).collect();
         self.fetcher = origin
             .as_ref()
-            .map(|origin| Fetcher::start(&self.client, origin));
+            .map(|origin| Fetcher::start(&self.client, origin, clusters));
         self.origin = origin;
         self.snapshot = None;
         self.is_following = false;

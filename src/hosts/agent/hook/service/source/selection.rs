@@ -8,8 +8,8 @@ use oxetcd_fleet::hook_keys::{
 };
 use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_hookfile::schema::key_hook::parse_for_target;
-use oxetcd_hookfile::schema::opt_in::is_below;
 use oxetcd_hookfile::schema::stored::{StoredHook, StoredHooks};
+use oxetcd_template::watched::tree::{clean, is_within};
 
 use super::fetcher::Snapshot;
 
@@ -18,7 +18,7 @@ pub(super) struct Selection {
     pub(super) hooks: StoredHooks,
     pub(super) rejected: Vec<RejectedHook>,
     /// The hooks whose definitions were lost when the cluster was replaced. This host keeps them
-    /// until the new cluster has trusted definitions below the same prefix, or the operator runs
+    /// until a keys file is applied to their prefix in the new cluster, or the operator runs
     /// `etcdctl hook accept`. A site's hooks are kept until the site is applied.
     pub(super) held: BTreeSet<String>,
 }
@@ -74,7 +74,7 @@ pub(super) fn select(
         // Keep the previous definition if the new one was rejected, or if its key was lost when the
         // cluster was replaced.
         let is_rejected = by_name.contains_key(name.as_str());
-        let is_held = !is_rejected && is_lost(hook, prefixes, snapshot);
+        let is_held = !is_rejected && is_lost(hook, snapshot);
         if is_rejected || is_held {
             selection.hooks.insert(name.clone(), hook.clone());
         }
@@ -130,23 +130,19 @@ fn read(
 
 /// Returns whether the key that defined `hook` seems to be missing only because this host now talks
 /// to a different cluster. Returns false if the key seems to have been removed on purpose.
-fn is_lost(hook: &StoredHook, prefixes: &HookPrefixes, snapshot: &Snapshot) -> bool {
+fn is_lost(hook: &StoredHook, snapshot: &Snapshot) -> bool {
     if snapshot.assignment.is_some() {
         return snapshot.is_provisional();
     }
 
-    // Treat a prefix as set up in the new cluster once a trusted author has stored any hook below
-    // it. Assume that the author left out the missing hooks on purpose.
+    // Only a keys file lists all hooks of its prefix. Single writes may restore them one by one.
+    // Require a trusted hook too, so that a stranger's apply before `auth enable` removes nothing.
     let is_applied = |prefix: &String| {
         let mut keys = snapshot.keys.keys.iter();
-        keys.any(|key| key.distrust.is_none() && is_below(&key.key, prefix))
+        is_within(&clean(&hook.source.key), prefix)
+            && keys.any(|key| key.distrust.is_none() && is_within(&clean(&key.key), prefix))
     };
-
-    let own_prefix = prefixes
-        .prefixes
-        .iter()
-        .find(|prefix| is_below(&hook.source.key, prefix));
-    hook.cluster != snapshot.cluster && !own_prefix.is_some_and(is_applied)
+    hook.cluster != snapshot.cluster && !snapshot.applied.iter().any(is_applied)
 }
 
 #[cfg(test)]
@@ -183,6 +179,7 @@ mod tests {
             let snapshot = Snapshot {
                 keys: HookKeys::default(),
                 cluster: cluster.into(),
+                applied: Vec::new(),
                 assignment: Some(Assignment {
                     target: None,
                     is_deliberate,

@@ -6,7 +6,7 @@ import shutil
 import pytest
 from fixture.fleet import write_private
 from fixture.processes import wait_for
-from fixture.sites import FAILED, REFUSED, UNIT, SiteFleet, read_tree, to_step
+from fixture.sites import FAILED, MISTAKE, REFUSED, UNIT, SiteFleet, read_tree, to_step
 
 GROUPS = {"web": {"hosts": ["w1"], "services": ["web"]}}
 
@@ -107,3 +107,24 @@ def test_a_service_replaces_the_hook_of_its_name(site):
     site.apply()
     assert host.read("/srv/web.conf") is None
     assert host.take_steps() == ["web restart"]
+
+
+def test_a_private_directory_of_an_adopted_file_must_be_described(site):
+    host = site.hosts["w1"]
+    for name in "adopted", "packaged":
+        (host.root / "srv" / name).mkdir(mode=0o750)
+    (host.root / "srv/adopted/web.conf").write_text("password\n")
+    (host.root / "srv/adopted/web.conf").chmod(0o644)
+
+    site.write_groups(GROUPS)
+    site.write_service("web", {"/srv/adopted/web.conf": "password\n", "/srv/packaged/new.conf": "new\n"})
+    printed = site.ctl("apply", ".")
+    assert "/srv/adopted has mode 0750 on w1, but the site would create it readable by all" in printed
+    assert "/srv/packaged has mode" not in printed
+
+    site.write("services/web/files/srv/packaged/new.conf", "newer\n")
+    assert '/srv/adopted: {directory: true, owner: "root:root", mode: "0750"}' in site.ctl("apply", ".", status=MISTAKE)
+
+    site.write_service("web", {}, files={"/srv/adopted": {"directory": True, "owner": "root:root", "mode": "0750"}})
+    site.ctl("apply", ".", "--strict")
+    assert (host.root / "srv/adopted").stat().st_mode & 0o777 == 0o750

@@ -60,7 +60,8 @@ pub struct Leftover {
     pub index: Option<u64>,
 }
 
-/// A site's file that is private although its `default-mode` is world-readable, or the reverse.
+/// A site's file that is private although its `default-mode` is world-readable, or the reverse. It can
+/// also be a private directory above an adopted file that is world-readable.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct KeptMode {
     pub path: String,

@@ -138,7 +138,7 @@ impl Hook {
         self.templates.get(self.find_position(dest)?)
     }
 
-    pub(crate) fn find_path_item(&self, dest: &Path) -> Option<&PathItem> {
+    pub fn find_path_item(&self, dest: &Path) -> Option<&PathItem> {
         let position = self.find_position(dest)?;
         self.paths.get(position.checked_sub(self.templates.len())?)
     }

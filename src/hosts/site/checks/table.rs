@@ -142,7 +142,7 @@ checks! {
     HiddenPath "hidden-path" Harm Yes
         "A path is below a mount of `restart` or `reload`, and may be written before that mount starts.";
     KeptMode "kept-mode" Harm Yes
-        "An adopted file is private on a host but not in the site, or is world-readable with a secret.";
+        "An adopted file or its directory is private on a host but not in the site, or is world-readable with a secret.";
     MergeConflict "merge-conflict" Error Yes
         "A file has the markers of a merge conflict.";
     LfsPointer "lfs-pointer" Error Yes

@@ -1,7 +1,9 @@
 //! Chooses the mode of a file that has `default-mode`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 
 use nix::unistd::{Gid, Group, Uid, User};
 
@@ -12,7 +14,10 @@ use oxetcd_system::host::atomic_file::MODE_BITS;
 use crate::hook::output::link::{self, OTHERS};
 use crate::hook::output::{directory, is_in_place};
 use crate::hook::plan::state::StatePlan;
+use crate::hook::record::owned::OwnedPaths;
 use crate::hook::record::state_file::RenderRecord;
+
+const SEARCHABLE_BY_OTHERS: u32 = 0o001;
 
 /// Sets the mode of each file in `paths` that has a default, according to the file on disk.
 pub(crate) fn apply_default_modes(plan: &StatePlan, record: &RenderRecord, paths: &mut [Rendered]) {
@@ -35,22 +40,55 @@ pub(crate) fn apply_default_modes(plan: &StatePlan, record: &RenderRecord, paths
     }
 }
 
-/// Lists the files whose mode on disk contradicts their default.
+/// Lists the files whose mode on disk contradicts their default, and the private directories that hide
+/// adopted files.
 pub(crate) fn list_kept_modes(plan: &StatePlan) -> Vec<KeptMode> {
     let mut kept = Vec::new();
+    let mut directories = BTreeMap::new();
 
     for (dest, default) in plan.hook.site.iter().flat_map(|site| &site.default_modes) {
-        if let Ok(found) = dest.metadata()
-            && KeptMode::contradicts(found.mode(), *default)
+        let Ok(found) = dest.metadata() else {
+            continue;
+        };
+        if KeptMode::contradicts(found.mode(), *default) {
+            kept.push(to_kept_mode(dest, &found));
+        } else if (default & OTHERS) != 0
+            && let Some(directory) = find_private_directory(plan, dest)
         {
-            kept.push(KeptMode {
-                path: dest.display().to_string(),
-                mode: found.mode() & MODE_BITS,
-                owner: format_owner(found.uid(), found.gid()),
-            });
+            directories.insert(dest, directory);
         }
     }
+
+    // A file that the hook has created is in a directory that a new host gets too, as from a package.
+    if !directories.is_empty() {
+        let owned = OwnedPaths::peek(&plan.state);
+        directories.retain(|dest, _| !owned.has_created(dest));
+    }
+    kept.extend(BTreeSet::from_iter(directories.into_values()));
     kept
+}
+
+/// Returns the nearest directory above `dest` that others cannot enter, unless the hook describes it.
+fn find_private_directory(plan: &StatePlan, dest: &Path) -> Option<KeptMode> {
+    let (directory, found) = dest.ancestors().skip(1).find_map(|directory| {
+        let found = directory.metadata().ok()?;
+        ((found.mode() & SEARCHABLE_BY_OTHERS) == 0).then_some((directory, found))
+    })?;
+
+    // Every host has the same top-level directories, such as /root.
+    let is_top_level = directory.parent() == Some(Path::new("/"));
+    if is_top_level || plan.hook.find_path_item(directory).is_some() {
+        return None;
+    }
+    Some(to_kept_mode(directory, &found))
+}
+
+fn to_kept_mode(path: &Path, found: &Metadata) -> KeptMode {
+    KeptMode {
+        path: path.display().to_string(),
+        mode: found.mode() & MODE_BITS,
+        owner: format_owner(found.uid(), found.gid()),
+    }
 }
 
 fn format_owner(user_id: u32, group_id: u32) -> String {

@@ -304,3 +304,10 @@ def test_hand_written_announcers_order_a_hand_written_hook(programs, processes):
     assert site.start_apply("second").wait(3 * TIMEOUT) == 0, processes.read_log("apply")
     assert site.list_restarts("second")[2:] == ["w1"]
     assert "this instance is the primary" in processes.read_log("w1-announcer")
+
+
+def test_a_file_with_the_name_of_a_secret_header_is_refused(programs, processes):
+    site = BalancedSite(programs, processes, ["w1"])
+    site.place(web=["w1"])
+    site.write_service("web", {"/etc/etcd/primary.a.b.conf": "one\n"}, restart="web")
+    assert "is reserved for the secret headers of `primary`" in site.ctl("apply", ".", status=MISTAKE)

@@ -113,13 +113,18 @@ pub fn is_announcer_path(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let is_in = |directory: &str| path.parent() == Some(Path::new(directory));
 
-    is_in("/etc/etcd") && is_primary_header(&name)
+    is_primary_header(path)
         || is_in("/etc/etcd/announce.d")
         || is_in(UNIT_DIRECTORY) && name.starts_with("etcd-announce@")
 }
 
-/// Returns whether a file name has the form `primary.SITE.SERVICE.HEADER`.
-fn is_primary_header(name: &str) -> bool {
+/// Returns whether `path` has the form `/etc/etcd/primary.SITE.SERVICE.HEADER`.
+pub fn is_primary_header(path: &Path) -> bool {
+    if path.parent() != Some(Path::new("/etc/etcd")) {
+        return false;
+    }
+
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
     let ["primary", site, service, header] = Vec::from_iter(name.splitn(4, '.'))[..] else {
         return false;
     };

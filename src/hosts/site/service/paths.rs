@@ -1,12 +1,14 @@
 //! The paths that a service manages on its hosts: its `files/` directory, and the setting `files`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use oxetcd_base::util::ciphertext::is_from_git_crypt;
 use oxetcd_base::util::user_file::BOM;
 use oxetcd_base::yaml::node::Node;
 use oxetcd_base::yaml::report::suggestion;
 use oxetcd_fleet::site::is_sandboxed;
+use oxetcd_hookfile::schema::site::is_primary_header;
 
 use super::links;
 use crate::checks::{Check, Extent};
@@ -74,6 +76,12 @@ pub(crate) fn read_paths<'s>(
                 "{dest} is read-only for etcd-hooks.service, unless a drop-in sets ReadWritePaths; use /etc, /opt or /usr/local"
             );
             findings.report(Check::ReadOnlyPath, &path.file, path.line, message);
+        }
+        if is_primary_header(Path::new(dest)) {
+            let message = format!(
+                "{dest} has a name that is reserved for the secret headers of `primary`, so its changes would restart nothing; rename the file"
+            );
+            findings.error(&path.file, path.line, message);
         }
     }
     paths

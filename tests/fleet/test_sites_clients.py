@@ -137,9 +137,10 @@ def test_a_group_cannot_have_the_role_of_a_client(site):
     assert f"other also has the role {ROLE}" in site.accept("db", status=REFUSED)
 
 
-def test_a_plan_warns_of_what_a_rebuild_would_lose(site):
+def test_a_plan_warns_of_a_near_expiry_and_of_what_a_rebuild_would_lose(site):
     files = site.add_db("--ttl", "2d")
-    assert site.list_checks() == []
+    assert site.list_checks() == ["expiring-client"]
+    assert "the certificate of the client db expires in 2 days" in site.attempt("status", ".").stdout
 
     site.ctl("host", "add", "db", "--ttl", "90d", "--dir", files)
     assert "the client db was renewed" in site.ctl("plan", status=NOT_EMPTY)

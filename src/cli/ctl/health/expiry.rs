@@ -149,7 +149,7 @@ fn check_ports(server: &str, metrics: &Metrics, advice: &str) -> Vec<Finding> {
 }
 
 /// Rates an expiry by the clock of this host.
-pub(super) fn rate_now(expiry: Timestamp) -> Option<(Level, String)> {
+pub(crate) fn rate_now(expiry: Timestamp) -> Option<(Level, String)> {
     let [end, now] = [expiry, Timestamp::now()].map(|time| time.as_duration().as_secs_f64());
     rate(end, now)
 }

@@ -5,7 +5,7 @@ pub(super) mod cluster_health;
 pub(super) mod debug;
 pub(super) mod diagnosis;
 pub(super) mod doctor;
-mod expiry;
+pub(super) mod expiry;
 mod exposure;
 mod finding;
 mod fleet;

@@ -237,6 +237,8 @@ checks! {
         "A host has not joined the site. `--allow-missing` continues without it.";
     MissingClient "missing-client" Warning Yes
         "The cluster does not admit a client of the site file.";
+    ExpiringClient "expiring-client" Warning Yes
+        "The certificate of a client of the site file expires within 30 days.";
     DifferingClient "differing-client" Warning Yes
         "An enrolled client has other grants or another certificate than the site file declares, or that file names no certificate.";
     PrivilegedClient "privileged-client" Warning Yes

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use jiff::Timestamp;
+
 use oxetcd_base::access::{Permissions, site_layout as layout};
 use oxetcd_fleet::report::Level;
 use oxetcd_fleet::services::view::{Advice, Finding};
@@ -12,6 +14,7 @@ use oxetcd_site::{Check, Client, Compiled, Diagnostic, Header};
 use super::certificate::Certificate;
 use super::format_grants;
 use crate::Exit;
+use crate::health::expiry::rate_now;
 use crate::site::locate::format_program;
 
 /// The time by which an enrolment may outlast its certificate, in seconds. It covers differences between clocks.
@@ -25,17 +28,33 @@ pub(in crate::site) struct ClientCheck {
     program: String,
 }
 
-/// The reason why the cluster does not admit a declared client.
+/// The reason why the cluster does not admit a declared client, or will soon stop admitting it.
 struct Absence {
     text: String,
     /// The purpose of the command that corrects it, and the arguments of etcdctl.
     remedy: Option<(&'static str, String)>,
 }
 
-/// Returns the findings of `status`, which are about the clients that the cluster does not admit.
+impl Absence {
+    /// Returns the text with the remedy, as a command that begins with `program`.
+    fn describe(self, program: &str) -> String {
+        match self.remedy {
+            Some((purpose, arguments)) => {
+                format!("{}; {purpose}, run {program} {arguments}", self.text)
+            }
+            None => self.text,
+        }
+    }
+}
+
+/// Returns the findings of `status`, which are about the clients that the cluster does not admit,
+/// or whose certificates expire soon.
 pub(in crate::site) fn list_findings(header: &Header, status: &SiteStatus) -> Vec<Finding> {
     let names = header.clients.keys();
-    let absences = names.filter_map(|name| find_admitted(name, status).err());
+    let absences = names.filter_map(|name| match find_admitted(name, status) {
+        Ok(enrolled) => find_near_expiry(name, enrolled),
+        Err(absence) => Some(absence),
+    });
 
     let to_finding = |Absence { text, remedy }| Finding {
         services: Vec::new(),
@@ -93,6 +112,10 @@ impl ClientCheck {
                             message,
                         ));
                     }
+                    if let Some(expiry) = find_near_expiry(name, enrolled) {
+                        let message = expiry.describe(&self.program);
+                        warnings.extend(site.report(Check::ExpiringClient, declared.line, message));
+                    }
                     for prefix in &enrolled.hook_prefixes {
                         let message = format!(
                             "the client {name} may write below {prefix}, from which hosts take hooks, and so can become root there; \
@@ -105,11 +128,9 @@ impl ClientCheck {
                         ));
                     }
                 }
-                Err(Absence { mut text, remedy }) => {
-                    if let Some((purpose, arguments)) = remedy {
-                        text += &format!("; {purpose}, run {} {arguments}", self.program);
-                    }
-                    warnings.extend(site.report(Check::MissingClient, declared.line, text));
+                Err(absence) => {
+                    let message = absence.describe(&self.program);
+                    warnings.extend(site.report(Check::MissingClient, declared.line, message));
                 }
             }
         }
@@ -167,6 +188,16 @@ fn compare_grants(role: &str, declared: &Client, enrolled: &SiteClient) -> Optio
         format_grants(&present),
         format_grants(&declared.permissions)
     ))
+}
+
+/// Describes the end of the client's certificate, if that is near enough for `doctor` to name it.
+fn find_near_expiry(name: &str, enrolled: &SiteClient) -> Option<Absence> {
+    let end = Timestamp::from_second(enrolled.expiry?.try_into().ok()?).ok()?;
+    let (_, when) = rate_now(end)?;
+    Some(Absence {
+        text: format!("the certificate of the client {name} {when}"),
+        remedy: Some(("to renew it", format!("host add {name} --ttl DURATION"))),
+    })
 }
 
 /// Returns the enrolment of the client `name`, if the cluster admits it.

@@ -399,10 +399,11 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
             }
         }
 
-        self.is_new = false;
         if !is_inherited {
             self.keyspace.write().await?;
         }
+        // Stay new after a failed write, so that the next attempt looks for a permanent key again.
+        self.is_new = false;
         Ok(())
     }
 

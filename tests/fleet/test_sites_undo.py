@@ -100,8 +100,10 @@ def test_an_undone_adoption_leaves_only_the_old_announcer(site, has_hook):
     assert "still runs on" not in printed
     assert "stopped etcd-announce@web" in site.processes.read_log("w1-hooks")
     wait_for(lambda: set(w1.list_units()) == {"web", "etcd-announce@web"}, "only the old announcer runs")
+
+    # The apply does not wait for a hand-written hook, which deletes the unit only after it has stopped it.
+    wait_for(lambda: w1.read("/etc/systemd/system/etcd-announce@production.web.service") is None, "the site's announcer is deleted")
     assert w1.list_units()["web"] == pid
-    assert w1.read("/etc/systemd/system/etcd-announce@production.web.service") is None
 
 
 def test_a_health_command_that_is_too_slow_for_the_announcer_withdraws_nothing(site):

@@ -130,7 +130,7 @@ def test_only_a_keys_file_ends_the_hold_of_other_hooks_in_a_new_cluster(programs
         return set(json.loads((host.state / "hooks-from.json").read_text())["hooks"])
 
     other = json.dumps({"key": "/config/other", "command": "true"})
-    group.ctl("history", "track", HOOKS, *group.api_flags)
+    group.ctl("history", "--track", HOOKS, "--api", api)
     group.put(f"{HOOKS}/other.yaml", other)
     wait_for(lambda: (host.state / "other.status").exists(), "the other hook runs")
     assert '"held"' in (host.state / "hooks-from.status").read_text()

@@ -208,8 +208,8 @@ def test_a_drain_and_a_removal_see_a_switchover_that_no_check_has_shown_yet(data
     assert "w2 has the primary" in site.ctl("host", "drain", "w2", status=REFUSED)
 
     database.promote("w1")
-    status, body = request(site.member.as_root(), "PUT", "/v2/hosts/w1/drain", json.dumps({"cause": "operator", "reason": "a test"}))[:2]
-    assert status == 409 and "w1 has the primary" in str(body)
+    status, body = request(site.member.as_root(), "PUT", "/v2/hosts/w1/drain", {"cause": "operator", "reason": "a test"})
+    assert status == 409 and "w1 has the primary" in body
 
     database.placement = {"shop": ["w1", "w2"]}
     database.write("one", primary=slow_check)

@@ -462,3 +462,23 @@ def test_a_service_stays_up_if_its_other_instance_dies_during_prepare(programs, 
     other.announce(QUICK_ANNOUNCER)
     host.wait_for_count("begins", "first")
     assert host.read_log().count("running prepare") == 1
+
+
+def test_a_hook_that_cannot_read_the_report_of_its_host_postpones_its_turn(programs, processes):
+    site = Site(programs, processes, "v2", 2)
+    seeing, blind = site.backends
+
+    # The client port does not lead the hook to the socket, which alone serves the report.
+    blind.etcdctl = [*blind.etcdctl[:-1], f"http://127.0.0.1:{blind.daemon.port}"]
+    site.start_hooks(services=["web"])
+
+    site.put("/config/app/value", "second")
+    wait_for(lambda: "postponed" in blind.read_log() or blind.read_served() == "second", "the hook takes its turn")
+    assert blind.name not in site.list_restarts("second")
+    assert "cannot withdraw the services without the report" in blind.read_log()
+
+    blind.configure(services=["web"], withdraw=False)
+    blind.kill()
+    blind.start()
+    site.wait_for_phase("applied", seeing, blind)
+    wait_for(lambda: site.list_served() == ["second", "second"], "both hosts have the change")

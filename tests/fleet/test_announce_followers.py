@@ -271,7 +271,7 @@ def test_a_reboot_without_the_queue_still_respects_a_turn(machines):
     serve(machines)
     assert take_step(w2.host, "ask", 1) == "accepted"
 
-    # This is the request of 0.2.0.
+    # This request does not enter the queue.
     order = {"cause": "reboot", "reason": "etcdctl reboot"}
     request(w1.host.as_root(), "PUT", "/v2/self/drain", order)
     assert w1.list_drains() == []

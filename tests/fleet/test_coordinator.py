@@ -151,7 +151,7 @@ def test_a_drain_that_must_wait_is_no_success(members):
     assert f"{last.label} is not drained: {changing.label}" in call(last, "PUT", path, DRAIN, 409)["message"]
     assert "invalid mode" in call(last, "PUT", f"{path}?mode=other", DRAIN, 400)["message"]
 
-    # This is the request of `etcdctl reboot` in 0.2.0, which tries again only after a server error.
+    # A reboot that does not enter the queue is refused with a status that invites another try.
     reboot = {"cause": "reboot", "reason": "kernel"}
     assert "may not reboot yet" in call(last, "PUT", "/v2/self/drain", reboot, 503)["message"]
     assert call(last, "GET", path)["drains"] == []

@@ -167,7 +167,7 @@ def test_the_hook_chooses_the_audience(fleet, reader, processes, setting, keys, 
     assert json.loads(request(fleet.members[1].as_root(), "GET", "/v2/self")[1])["turns"] == []
 
 
-def test_the_output_of_an_older_agent_is_not_stored(fleet, reader):
+def test_output_in_an_unknown_field_is_dropped(fleet, reader):
     key = "/config/older"
     view = {"index": 1, "state": "bad", "content": "files"}
     step = {"kind": "failed", "view": view, "phase": "failed", "reason": "exit 1", "isNew": False}
@@ -180,8 +180,7 @@ def test_the_output_of_an_older_agent_is_not_stored(fleet, reader):
         response = json.loads(request(fleet.members[2].as_root(), "POST", "/v2/self/rollout", body)[1])
 
     for member in fleet.members:
-        assert read_halt(member.as_root(), key)["output"] == SECRET
-        assert read_halt(connect(member.port, reader), key)["output"] is None
+        assert read_halt(member.as_root(), key)["output"] is None
     check_no_leak(fleet, reader)
 
 

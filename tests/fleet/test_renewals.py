@@ -7,9 +7,8 @@ from pathlib import Path
 
 import pytest
 from fixture.fleet import NO_ELECTIONS, Fleet, request, send
-from fixture.processes import TIMEOUT, pause, run, wait_for
+from fixture.processes import TIMEOUT, pause, wait_for
 
-FLEET_OF_0_3_0 = Path(__file__).parents[1] / "data/releases/6f24796d.tar.gz"
 JSON = {"Content-Type": "application/json"}
 
 
@@ -160,19 +159,3 @@ def test_a_renewal_outlasts_a_crash_of_the_cluster(programs, processes):
     member.process.wait()
     node = read_node(member.start().wait_until_served(), "/a")
     assert node["modifiedIndex"] == receipt["index"] and node["ttl"] > 600
-
-
-def test_a_cluster_at_version_5_renews_each_key_by_itself(programs, processes):
-    fleet = Fleet(programs, processes, 1, logging=())
-    run("tar", "-xf", FLEET_OF_0_3_0, "-C", fleet.folder, "--strip-components=1", "fleet/backup.snap")
-    fleet.restore(fleet.folder / "backup.snap")
-    [member] = fleet.members
-    member.ctl("host", "resume", "n1")
-
-    renewals = json.dumps([write_key(member, "v2", "/a")])
-    assert request(member.as_root(), "POST", "/v2/renewals", renewals, JSON)[0] == 404
-
-    announce(processes, member, "/services/old/a", "--ttl=3")
-    announce(processes, member, "/services/old/b", "--ttl=3", "--api=v3")
-    wait_for(lambda: "refresh=true" in processes.read_log("a"), "the v2 key is refreshed")
-    wait_for(lambda: "/v3/lease/keepalive" in processes.read_log("b"), "the lease is renewed")

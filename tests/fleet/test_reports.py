@@ -137,7 +137,7 @@ def test_only_root_sets_a_status(fleet, worker):
         os.seteuid(0)
     for stream in (as_nobody, worker.as_guest(), fleet.members[0].as_guest()):
         assert request(stream, "PUT", "/v2/local/status", push)[0] == 403
-    # As a worker of an earlier release forwards it.
+    # A forwarded request is not about this host.
     assert request(fleet.members[0].as_root(), "PUT", "/v2/local/status", push, {"Via": "1.1 oxetcd"})[0] == 404
     assert request(worker.as_guest(), "PUT", "/v2/fleet", make_report("w1"))[0] == 403
     for report in (make_report("n2"), make_report("n9", role="member"), make_report("a\nb")):

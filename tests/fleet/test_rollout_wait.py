@@ -6,9 +6,8 @@ import re
 import subprocess
 
 import pytest
-from fixture.fleet import Fleet, Host, request
+from fixture.fleet import Fleet, Host
 from fixture.hooks import COMMAND, HookHost
-from fixture.keys_file import Checkout
 from fixture.processes import TIMEOUT, kill_tree, run, wait_for
 
 WAIT = ["rollout", "wait", "/config/app"]
@@ -300,29 +299,3 @@ def test_a_reader_of_some_keys_waits_but_sees_no_output(programs, processes, api
     assert "| refused by the service" in host.ctl(*WAIT, status=5)
     host.put("second")
     assert "applied on 1 host" in fleet.ctl(*reader, *WAIT) and host.read() == "second"
-
-
-@pytest.mark.parametrize("api", ["v2", "v3"])
-def test_a_writer_of_some_keys_waits_for_an_agent_without_confirmations(programs, processes, folder, api):
-    fleet = Fleet(programs, processes, 1, logging=())
-    member = fleet.start_member(fleet.members[0]).wait_until_served()
-    member.ctl("role", "add", "ci")
-    member.ctl("role", "grant", "ci", "--path", "/config/app/*", "--readwrite")
-    site = Checkout(programs, folder, api, options=member.to_client_options(fleet.add_client("ci", "ci")))
-
-    def report(value, **step):
-        """Apply a value, report it as an agent of 0.2.0 does, and advance the store past it."""
-        site.apply({"value": value})
-        step["view"] = {"index": site.list_changes()[0]["index"], "state": value, "content": value}
-        seen = json.loads(request(member.as_root(), "GET", "/v2/rollouts")[1])["revision"]
-        body = {"api": api, "key": "/config", "hook": "app", "seen": seen, "atOnce": 1, "recursive": True, "step": step}
-        assert "accepted" in request(member.as_root(), "POST", "/v2/self/rollout", body)[1]
-        member.ctl(*(["v3", "put"] if api == "v3" else ["set"]), "/elsewhere", value)
-
-    wait = ["apply", site.file, "--wait"]
-    report("first", kind="applied")
-    assert "n1: applied" in site.ctl(*wait)
-    site.write({"value": "bad"})
-    assert "is not complete" in site.ctl(*wait, "--timeout", "0.1", status=5)
-    report("bad", kind="failed", phase="rolled-back", reason="exit 3", isNew=False)
-    assert "is halted" in site.ctl(*wait, status=5)

@@ -37,10 +37,9 @@ def repeat(host, method, path, body):
 
 
 def to_body(kind, group=APP, facts=(), **fields):
-    """Return a step. With `facts` of None it is that of an agent of 0.2.0."""
+    """Return the request with a step."""
     step = {"kind": kind, "view": {"index": 1, "state": kind, "content": "files"}, **ASK, **fields}
-    body = {**group, "seen": 0, "atOnce": 1, "recursive": True, "step": step}
-    return body if facts is None else {**body, "facts": dict(facts)}
+    return {**group, "seen": 0, "atOnce": 1, "recursive": True, "step": step, "facts": dict(facts)}
 
 
 def take_step(host, kind, **options):
@@ -75,14 +74,12 @@ def test_a_reboot_and_a_turn_wait_for_each_other_and_are_woken(hosts):
     assert watch(w1, waiting, lambda: member.ctl("rm", f"{LOCK}/semaphore"))["place"] == "ready"
 
 
-def test_an_agent_of_0_2_0_waits_too_until_the_rebooting_host_is_revoked(hosts):
+def test_a_turn_waits_until_the_rebooting_host_is_revoked(hosts):
     member, w1, w2 = hosts
     call(w2.as_root(), "PUT", "/v2/self/drain", {"cause": "reboot", "reason": "kernel"})
-    assert take_step(w1, "ask", facts=None)["verdict"] == {"wait": {"kind": "busy", "host": "w2"}}
-    [rollout] = call(member.as_root(), "GET", "/v2/rollouts")["rollouts"]
-    assert [host["lacksRule"] for host in rollout["hosts"]] == [True, False]
+    assert take_step(w1, "ask")["verdict"] == {"wait": {"kind": "out", "host": "w2", "cause": {"kind": "reboot"}}}
     member.ctl("host", "revoke", "w2")
-    assert take_step(w1, "ask", facts=None)["verdict"] == "accepted"
+    assert take_step(w1, "ask")["verdict"] == "accepted"
 
 
 @pytest.mark.parametrize("api", ["v2", "v3"])
@@ -105,7 +102,7 @@ def test_the_last_instance_waits_until_a_drained_one_is_announced_again(hosts, p
 def test_a_reader_of_some_keys_follows_a_halt_without_its_output(hosts, api):
     member, w1, _ = hosts
     group = {"api": api, "key": "/config/secrets", "hook": "shop"}
-    facts = {"keys": ["/config/shop"], "failedStep": "verify", "output": "é" * 3000 + "\x1b[2J hunter2"}
+    facts = {"keys": ["/config/shop"], "failedStep": "verify", "stepOutput": {"text": "é" * 3000 + "\x1b[2J hunter2"}}
     failed = take_step(w1, "failed", group=group, facts=facts, phase="failed", reason="exit 1", isNew=False)
     member.ctl("role", "add", "ci")
     member.ctl("role", "grant", "ci", "--path", "/config/shop/web/*", "--read")

@@ -65,7 +65,7 @@ pub(super) fn command() -> Command {
             "primary",
             "COMMAND",
             "Shell command that exits with 0 while this instance is the service's primary, which rollouts then change last \
-             and alone. It has the interval and the timeout of the check, and never removes the key. Needs cluster version 9.",
+             and alone. It has the interval and the timeout of the check, and never removes the key.",
         ),
         args::option(
             "stop-delay",

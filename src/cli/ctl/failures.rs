@@ -39,7 +39,7 @@ pub(super) async fn describe_failure(
     found.ok().flatten().unwrap_or_default()
 }
 
-/// Reads the last failure of each hook of a host. Returns none if the request fails, as it does at a member before 0.4.0.
+/// Reads the last failure of each hook of a host. Returns none if the request fails.
 pub(super) async fn read_failures(session: &Session, host: &str) -> Option<Vec<ListedFailure>> {
     let host = String::from_iter(form_urlencoded::byte_serialize(host.as_bytes()));
     let request = Request::page(&format!("{FAILURES_PATH}?host={host}"));

@@ -60,7 +60,7 @@ pub(crate) fn command() -> Command {
             Command::new("forget")
                 .about("Remove a host that is gone: its report, its records, its reboot lock and its enrolment.")
                 .after_help("Example: etcdctl host forget w1\nA host that still runs is listed again; with -tls managed it needs a valid token. A revoked key stays refused.")
-                .arg(args::switch("force", "Forget a revoked host although its token is valid, or the cluster version is below 5."))
+                .arg(args::switch("force", "Forget a revoked host although its token is valid."))
                 .arg(name()),
             fleet::report_command(),
         ])

@@ -256,8 +256,8 @@ impl Session {
         session
     }
 
-    /// Returns this session, which also masks `secrets` in the output of hooks. A host before 0.6.0
-    /// masks none, and the members forget a secret once it is replaced.
+    /// Returns this session, which also masks `secrets` in the output of hooks. The members forget
+    /// a secret once it is replaced.
     pub(super) fn with_masking(&self, secrets: Secrets) -> Self {
         let mut session = self.clone();
         session.global.masked = Arc::new(secrets);

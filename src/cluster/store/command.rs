@@ -346,7 +346,7 @@ pub enum LogEntry {
     Records {
         stamp: ClusterTime,
         id: Option<CommandId>,
-        change: Box<oxetcd_fleet::rollout::Change>,
+        change: Box<crate::migrate::rollouts::messages::Change>,
     },
     /// A command that sets a member's client URLs. Used for members that advertise several URLs.
     ClientUrls {

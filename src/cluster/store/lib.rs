@@ -13,7 +13,7 @@
 //! - `mvcc`: the v3 keyspace.
 //! - `audit`: the history of who changed what, and the atomic multi-key writes of `etcdctl apply`
 //!   and `undo`.
-//! - `fleet_records`: the rollouts and drains, behind one interface for all cluster versions.
+//! - `fleet_records`: the rollouts and drains.
 //! - `migrate`: everything that differs below cluster version 9, for the replay of stored data.
 //! - `recovery`: advancing the index and the revision after a restore.
 //! - `expired`: the keys whose TTL has run out since a backup.
@@ -111,6 +111,8 @@ pub struct Store {
     site_grants: Option<Arc<SiteGrants>>,
     hosts: Hosts,
     records: FleetRecords,
+    /// The rollouts and drains of stored data below cluster version 6. The raise moves them to `records`.
+    unmigrated_records: migrate::rollouts::Records,
     alarms: Alarms,
     history: History,
     counters: Counters,
@@ -153,6 +155,7 @@ impl Store {
             site_grants: None,
             hosts: Hosts::default(),
             records: FleetRecords::default(),
+            unmigrated_records: migrate::rollouts::Records::default(),
             alarms: Alarms::default(),
             history: History::new(limits, 0),
             counters: Counters::default(),

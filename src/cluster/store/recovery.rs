@@ -78,8 +78,9 @@ impl Store {
 
         // Assume that the hosts in each rollout hold a turn until they report again. A host might
         // have begun a change after the recovered data was saved.
-        self.records
-            .recover(self.index, self.keyspace().revision().unsigned_abs());
+        let revision = self.keyspace().revision().unsigned_abs();
+        self.records.recover(self.index, revision);
+        self.unmigrated_records.recover(self.index, revision);
         has_clock
     }
 

@@ -32,6 +32,9 @@ pub struct Answer {
     pub raft_term: Option<u64>,
     /// Whether it comes from a server of this project.
     pub is_oxetcd: bool,
+    /// Whether that server runs a release that is too old for this client.
+    #[doc(hidden)]
+    pub is_too_old: bool,
     /// Its body.
     pub body: Bytes,
 }
@@ -85,17 +88,21 @@ impl Node {
 
 impl Answer {
     pub(super) fn new(member: Address, response: Response) -> Self {
+        let server = response
+            .headers
+            .get(OWN_SERVER)
+            .or_else(|| response.headers.get(SERVER));
+        let release = server.and_then(|name| name.as_bytes().strip_prefix(SERVER_PREFIX));
         Self {
             member,
             status: response.status.as_u16(),
             index: read_number(&response.headers, "x-etcd-index"),
             raft_index: read_number(&response.headers, "x-raft-index"),
             raft_term: read_number(&response.headers, "x-raft-term"),
-            is_oxetcd: response
-                .headers
-                .get(OWN_SERVER)
-                .or_else(|| response.headers.get(SERVER))
-                .is_some_and(|name| name.as_bytes().starts_with(SERVER_PREFIX)),
+            is_oxetcd: release.is_some(),
+            is_too_old: release
+                .and_then(|release| str::from_utf8(release).ok())
+                .is_some_and(oxetcd_fleet::release::is_too_old),
             body: response.body,
         }
     }
@@ -144,8 +151,7 @@ impl Answer {
                 reason
             } else if self.is_oxetcd && self.status == 404 {
                 String::from(
-                    "no v2 keys API at this address; use the unix socket, or a client URL with enable-v2 (a worker's socket \
-                     needs 0.3.0 there and on the members)",
+                    "no v2 keys API at this address; use the unix socket, or a client URL with enable-v2",
                 )
             } else {
                 format!("not a response of the v2 keys API ({error})")

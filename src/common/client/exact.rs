@@ -60,7 +60,7 @@ impl TryFrom<EncodedValue> for NodeValue {
 #[doc(hidden)]
 impl Get {
     /// Returns a request for `key` whose response has Base64 for each value that would contain
-    /// U+FFFD. Members before 0.5.0 send the ordinary response.
+    /// U+FFFD. Other servers send the ordinary response.
     pub fn request_exactly(&self, key: &str) -> Request {
         let mut request = self.request(key);
         request.target.extend(["&", EXACT_PARAMETER]);

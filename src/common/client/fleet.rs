@@ -1,7 +1,7 @@
 //! The view of all hosts, and the followers of an announcement.
 
 use oxetcd_base::api::Api;
-use oxetcd_fleet::report::view::FleetView;
+use oxetcd_fleet::report::view::{FleetView, Host};
 use oxetcd_fleet::report::{FLEET_PATH, FOLLOWERS_PATH, FollowerProgress};
 
 use super::{Client, Request};
@@ -13,9 +13,7 @@ pub enum FleetError {
         "only root may read the reports of the hosts: run this as root on a member, or with --username root"
     )]
     Denied,
-    #[error(
-        "the release of this member has no reports of hosts: upgrade it, or ask another member"
-    )]
+    #[error("this server has no reports of hosts: it is not oxetcd, or its release is too old")]
     Unsupported,
     #[error(transparent)]
     Unreachable(#[from] super::Error),
@@ -30,9 +28,15 @@ impl Client {
         let response = self.send(&Request::page(FLEET_PATH)).await?;
         let member = &response.member;
         match response.status {
-            200 => serde_json::from_slice(&response.body).map_err(|error| {
-                FleetError::Other(format!("{member}: not a list of hosts: {error}"))
-            }),
+            200 => {
+                let mut view: FleetView =
+                    serde_json::from_slice(&response.body).map_err(|error| {
+                        FleetError::Other(format!("{member}: not a list of hosts: {error}"))
+                    })?;
+                // A member of 0.8.0 does not name the hosts that are too old.
+                view.hosts.iter_mut().for_each(Host::note_old_release);
+                Ok(view)
+            }
             401 => Err(FleetError::Denied),
             403 => Err(FleetError::Other(response.to_error().to_string())),
             404 => Err(FleetError::Unsupported),
@@ -50,7 +54,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`FleetError::Unsupported`] from a member before 0.4.0 or another kind of server, and [`FleetError::Denied`] unless the
+    /// [`FleetError::Unsupported`] from  another kind of server, and [`FleetError::Denied`] unless the
     /// caller may write the key. After any other error, a retry may succeed.
     pub async fn wait_for_followers(
         &self,

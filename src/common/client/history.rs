@@ -41,7 +41,12 @@ impl From<HistoryError> for RecordError {
 impl Client {
     /// Compares prefixes with the keys that they are to have. Linearizable.
     pub async fn diff_keys(&self, wanted: &WantedKeys) -> Result<PlannedChange, HistoryError> {
-        parse(&self.send_repeatedly(post("diff", wanted)).await?)
+        let response = self.send_repeatedly(post("diff", wanted)).await?;
+        // Each apply begins with this request, and an old member would ignore some of its options.
+        if response.is_too_old {
+            return Err(records::refuse_old_cluster(&response.member).into());
+        }
+        parse(&response)
     }
 
     /// Makes prefixes equal to the wanted keys in one step, and tracks them.
@@ -53,12 +58,17 @@ impl Client {
         self.send_change(post(&target, request)).await
     }
 
-    /// Fetches the open changes of some hooks. Linearizable. Members before 0.5.0 refuse this.
+    /// Fetches the open changes of some hooks. Linearizable.
     pub async fn fetch_change_queue(
         &self,
         query: &ChangeQueueQuery,
     ) -> Result<ChangeQueue, RecordError> {
-        records::parse(&self.send(&post("queue", query)).await?)
+        let response = self.send(&post("queue", query)).await?;
+        let queue: ChangeQueue = records::parse(&response)?;
+        if !queue.is_exclusive {
+            return Err(records::refuse_old_cluster(&response.member));
+        }
+        Ok(queue)
     }
 
     /// Restores the values from before a change.
@@ -82,13 +92,7 @@ impl Client {
             api,
             key: key.to_owned(),
         };
-        match self.send_change(post("secret", &secret)).await {
-            Err(HistoryError::Request(error)) if error.is_unsupported() => {
-                let reason = "that needs release 0.5.0 and cluster version 7";
-                Err(RecordError::Unsupported(reason.to_owned()).into())
-            }
-            result => result.map(drop),
-        }
+        self.send_change(post("secret", &secret)).await.map(drop)
     }
 
     /// Returns whether a key is marked as secret. A server without a history has no such keys.
@@ -97,7 +101,7 @@ impl Client {
             .fetch_history(&HistoryQuery::last_change_of(api, key))
             .await
         {
-            // A member before 0.5.0 only says whether a change is secret.
+            // Without a verdict on the key, its last change decides, so that no secret is shown.
             Ok(page) => Ok(page
                 .is_secret
                 .unwrap_or_else(|| page.changes.iter().any(|change| change.is_secret))),
@@ -118,7 +122,7 @@ impl Client {
         self.fetch_record(id, false).await
     }
 
-    /// Fetches one record with its values, even if those are secret. Members before 0.4.0 refuse this.
+    /// Fetches one record with its values, even if those are secret.
     pub async fn fetch_secret_change(&self, id: u64) -> Result<HistoryEntry, HistoryError> {
         self.fetch_record(id, true).await
     }
@@ -177,12 +181,8 @@ fn parse<T: DeserializeOwned>(response: &Answer) -> Result<T, HistoryError> {
             RecordError::Refused(format!(
                 "{member} refuses the request with status {status}: let that proxy pass {HISTORY_PATH}, with bodies of this size"
             ))
-        } else if error.is_unsupported() && status != 501 {
-            RecordError::Unsupported(format!(
-                "{member} is not oxetcd, or runs a release without diff, apply and the history, which need cluster version 5: \
-                 upgrade it"
-            ))
-        } else {
+        } else if error.is_unsupported() && !response.is_oxetcd {
+RecordError::Unsupported(format!("{member} is not oxetcd, so it has no diff, apply or history")) } else {
             error
         })
     })

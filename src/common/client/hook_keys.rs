@@ -12,12 +12,10 @@ use oxetcd_fleet::history::{ChangeRefusal, RefusedChange};
 use oxetcd_fleet::hook_keys::{
     HOOK_GROUPS_PATH, HOOK_KEYS_PATH, HookGroup, HookKeys, HookPrefixes, HostRight,
 };
+use oxetcd_fleet::release::is_too_old;
 
 use super::response::Response;
 use super::{Answer, Client, Error, Fault, RecordError, Request, records};
-
-/// The first release whose workers and standbys check their connections.
-const FIRST_CHECKING_RELEASE: [u32; 2] = [0, 4];
 
 /// The reason why a host has not got its hooks.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -117,7 +115,7 @@ impl Client {
         }
         if response.status.is_success() && !is_from_checking_server(&response) {
             return Err(HookKeysError::Unverified(format!(
-                "{responder} is a reverse proxy or a daemon before 0.4.0, whose own connections are unknown"
+                "{responder} is a reverse proxy or a daemon that is too old, whose own connections are unknown"
             )));
         }
 
@@ -132,14 +130,8 @@ fn is_from_checking_server(response: &Response) -> bool {
         .headers
         .get(SERVER)
         .and_then(|name| name.to_str().ok());
-    let Some(release) = server.and_then(|name| name.strip_prefix("oxetcd/")) else {
-        return false;
-    };
-
-    let numbers = release
-        .split('.')
-        .map_while(|part| part.parse::<u32>().ok());
-    numbers.ge(FIRST_CHECKING_RELEASE)
+    let release = server.and_then(|name| name.strip_prefix("oxetcd/"));
+    release.is_some_and(|release| !is_too_old(release))
 }
 
 fn parse<T: DeserializeOwned>(answer: &Answer) -> Result<T, HookKeysError> {
@@ -163,9 +155,8 @@ fn parse<T: DeserializeOwned>(answer: &Answer) -> Result<T, HookKeysError> {
         Fault::Unavailable => HookKeysError::Unavailable(error.to_string()),
         Fault::Refused => HookKeysError::Refused(error.to_string()),
         Fault::Unsupported => HookKeysError::Unsupported(format!(
-            "the member behind {} is not oxetcd 0.4.0 or later; {}",
-            answer.member,
-            ChangeRefusal::NoProofs
+            "the member behind {} is not oxetcd, or is too old for hooks from keys",
+            answer.member
         )),
     })
 }

@@ -60,7 +60,7 @@ impl RecordError {
         }
     }
 
-    /// Returns whether the cluster version is below 4, or the server is of another kind.
+    /// Returns whether the cluster is too old, or the server is of another kind.
     pub fn is_unsupported(&self) -> bool {
         matches!(self, Self::Unsupported(_))
     }
@@ -80,7 +80,7 @@ impl RecordError {
 impl Client {
     /// Fetches the rollouts whose keys the caller may read, and for root the drains.
     pub async fn fetch_rollouts(&self) -> Result<Overview, RecordError> {
-        parse(&self.send(&Request::page("/v2/rollouts")).await?)
+        parse_overview(&self.send(&Request::page("/v2/rollouts")).await?)
     }
 
     /// Fetches the records of this host. Linearizable.
@@ -94,7 +94,7 @@ impl Client {
         Ok(name.host)
     }
 
-    /// Fetches the name of this host and, from a daemon after 0.2.0, its address.
+    /// Fetches the name of this host and its address.
     pub async fn fetch_own_address(&self) -> Result<OwnName, RecordError> {
         self.send_as_host(&Request::page("/v2/self/name?address=true"))
             .await
@@ -115,7 +115,7 @@ impl Client {
         self.fetch_optional_list(UNCHECKED_HOOKS_PATH).await
     }
 
-    /// Reads the list at `path`. It is empty on a member whose release lacks that endpoint.
+    /// Reads the list at `path`. It is empty on a server that lacks that endpoint, such as etcd.
     pub(super) async fn fetch_optional_list<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -242,7 +242,7 @@ impl Client {
     }
 
     /// Lets a host make the change that it waits for, whatever that takes down. Without a group, this covers all its
-    /// waiting hooks and its queued reboot. Needs root and cluster version 6.
+    /// waiting hooks and its queued reboot. Needs root.
     pub async fn override_wait(
         &self,
         host: &str,
@@ -250,17 +250,10 @@ impl Client {
     ) -> Result<Response, RecordError> {
         let path = format_host_path(host, "override");
         let command = serde_json::json!({"group": group});
-        let response = self.post_json(&path, &command).await?;
-        if response.status == 404 && response.is_oxetcd {
-            return Err(RecordError::Unsupported(format!(
-                "{} runs a release without overrides: upgrade all members, then see etcdctl cluster-version",
-                response.member
-            )));
-        }
-        parse(&response)
+        parse(&self.post_json(&path, &command).await?)
     }
 
-    /// Asks for room to reboot, which drains this host. Below cluster version 5 there always is room.
+    /// Asks for room to reboot, which drains this host.
     pub async fn ask_reboot(
         &self,
         reason: &str,
@@ -291,13 +284,10 @@ impl Client {
         queue: RebootQueueing,
     ) -> Result<Response, RecordError> {
         let own = self.fetch_own_records().await?;
-        if !own.has_shared_queue && reason.is_none() {
-            return Ok(Response::new(own.revision, Verdict::Accepted));
-        }
         let command = DrainCommand {
             cause: Cause::Reboot,
             reason: reason.map(str::to_owned),
-            queue: own.has_shared_queue.then_some(queue),
+            queue: Some(queue),
             seen: Some(own.revision),
         };
         self.put_drain_until_current(None, "", command).await
@@ -335,17 +325,16 @@ impl Client {
         };
         let json = serde_json::json!(TurnWatch { group, known }).to_string();
         let turn = utf8_percent_encode(&json, NON_ALPHANUMERIC);
-        // A worker of 0.2.0 names its host only at the paths that it knows.
         self.poll_own_records(after, &format!("&turn={turn}{options}"))
             .await
     }
 
-    /// Fetches also the rollouts that overlap some prefixes, and asks hosts to confirm their files. Needs cluster version 5.
+    /// Fetches also the rollouts that overlap some prefixes, and asks hosts to confirm their files.
     pub async fn query_rollouts(&self, query: &RolloutQuery) -> Result<Overview, RecordError> {
-        parse(&self.post_json("/v2/rollouts/query", query).await?)
+        parse_overview(&self.post_json("/v2/rollouts/query", query).await?)
     }
 
-    /// Fetches the hooks and the outcome of a change, or the hooks of some prefixes. Needs cluster version 6.
+    /// Fetches the hooks and the outcome of a change, or the hooks of some prefixes.
     pub async fn fetch_progress(
         &self,
         query: &ProgressQuery,
@@ -353,28 +342,19 @@ impl Client {
         parse(&self.post_json("/v2/rollouts/progress", query).await?)
     }
 
-    /// Begins or ends the pause of a rollout. Needs cluster version 6.
+    /// Begins or ends the pause of a rollout.
     pub async fn set_pause(&self, group: &Group, is_paused: bool) -> Result<(), RecordError> {
         let verb = if is_paused { "pause" } else { "unpause" };
         let path = format!("/v2/rollouts/{verb}");
         expect_accepted(&self.post_json(&path, group).await?)
     }
 
-    /// Begins a restart. Needs cluster version 7.
+    /// Begins a restart.
     pub async fn restart(&self, restart: &RestartRequest) -> Result<(), RecordError> {
-        let answer = self.post_json("/v2/rollouts/restart", restart).await?;
-        if answer.status == 404 {
-            return Err(RecordError::Unsupported(format!(
-                "{} is older than 0.5.0, and {}",
-                answer.member,
-                RestartRequest::OLD_CLUSTER
-            )));
-        }
-
-        expect_accepted(&answer)
+        expect_accepted(&self.post_json("/v2/rollouts/restart", restart).await?)
     }
 
-    /// Ends all that a host holds up, and returns whether there was anything. Needs cluster version 5.
+    /// Ends all that a host holds up, and returns whether there was anything.
     pub async fn release_host(&self, host: &str) -> Result<bool, RecordError> {
         let path = format_host_path(host, "release");
         let response: Value = parse(&self.post_json(&path, &()).await?)?;
@@ -393,7 +373,7 @@ impl Client {
             .await
     }
 
-    /// Asks whether `after` lets a hook of this host begin. Members before 0.5.0 refuse this.
+    /// Asks whether `after` lets a hook of this host begin.
     pub async fn fetch_clearance(&self, query: &OrderQuery) -> Result<Clearance, RecordError> {
         self.send_as_host(&Request::json(Method::POST, "/v2/self/order", query))
             .await
@@ -506,6 +486,22 @@ fn contended() -> RecordError {
     )
 }
 
+/// Returns the error for a cluster whose responses this release would misread.
+pub(super) fn refuse_old_cluster(member: &Address) -> RecordError {
+    RecordError::Unsupported(format!(
+        "the cluster at {member} is too old for this etcdctl, which needs oxetcd 0.8.0 or later at cluster version 9: \
+         upgrade the members as the changelog describes, or use the etcdctl of their release"
+    ))
+}
+
+fn parse_overview(response: &Answer) -> Result<Overview, RecordError> {
+    let overview: Overview = parse(response)?;
+    if response.is_too_old || !overview.has_coordinator {
+        return Err(refuse_old_cluster(&response.member));
+    }
+    Ok(overview)
+}
+
 /// Parses a response about this host. A 404 in HTML is from a proxy that passes only some paths: no etcd sends one.
 fn parse_own<T: DeserializeOwned>(response: &Answer, is_hidden: bool) -> Result<T, RecordError> {
     if is_hidden || response.status == 404 && response.body.starts_with(b"<") {
@@ -517,11 +513,17 @@ fn parse_own<T: DeserializeOwned>(response: &Answer, is_hidden: bool) -> Result<
 pub(super) fn parse<T: DeserializeOwned>(response: &Answer) -> Result<T, RecordError> {
     let member = &response.member;
     let unsupported = || {
-        RecordError::Unsupported(if response.is_oxetcd {
-            format!("{member} runs a release without rollouts and drains: upgrade it")
+        if response.is_too_old {
+            refuse_old_cluster(member)
+        } else if response.is_oxetcd {
+            RecordError::Unsupported(format!(
+                "{member} does not serve this request: ask a member, at its client URL"
+            ))
         } else {
-            format!("{member} is not oxetcd, so it has no rollouts and no records of hosts")
-        })
+            RecordError::Unsupported(format!(
+                "{member} is not oxetcd, so it has no rollouts and no records of hosts"
+            ))
+        }
     };
     let Some(fault) = response.fault() else {
         return serde_json::from_slice(&response.body).map_err(|error| {

@@ -15,8 +15,7 @@ use oxetcd_base::cluster::Address;
 use oxetcd_base::util::tick::{next_tick, wait_for_tick};
 use oxetcd_fleet::contact::{CONTACT_PATH, ContactSurvey};
 use oxetcd_fleet::report::{
-    Items, LEGACY_ITEMS_BYTES_MAX, OWN_REPORT_PATH, Push, Report, STATUS_PATH, WITHOUT_HOOKS,
-    to_json,
+    Items, OWN_REPORT_PATH, Push, Report, STATUS_PATH, WITHOUT_HOOKS, to_json,
 };
 use oxetcd_system::net::http::Connection;
 use oxetcd_system::net::tls::Connector;
@@ -137,23 +136,9 @@ async fn wait_until_due(connection: Option<&mut Connection>, interval: Duration)
 }
 
 /// Pushes a status on the `kept` connection or, if that fails, on a new one.
-async fn deliver(
-    socket: &Address,
-    kept: &mut Option<Connection>,
-    mut push: Push,
-) -> io::Result<()> {
+async fn deliver(socket: &Address, kept: &mut Option<Connection>, push: Push) -> io::Result<()> {
     if kept.is_some() && put_status(socket, kept, &push).await.is_ok() {
         return Ok(());
-    }
-    let Err(error) = put_status(socket, kept, &push).await else {
-        return Ok(());
-    };
-
-    // Cut the status to the size that a daemon before 0.5.0 keeps.
-    let whole = push.items.clone();
-    push.items.shrink_to(LEGACY_ITEMS_BYTES_MAX);
-    if push.items == whole {
-        return Err(error);
     }
     put_status(socket, kept, &push).await
 }
@@ -258,7 +243,7 @@ async fn put_status(
     Ok(())
 }
 
-/// Sends one request. It follows no redirect, which a standby of an earlier release would send.
+/// Sends one request. It follows no redirect, because the request is about this host.
 async fn send_within(
     limit: Duration,
     socket: &Address,
@@ -280,12 +265,8 @@ async fn send_within(
     match status {
         200..300 => Ok(body),
         403 => Err(failed("only root may read or set the status of this host")),
-        // An earlier standby redirects, and an earlier worker forwards.
-        307 | 404 => Err(failed(
-            "the etcd of this host is of a release without reports: upgrade and restart it",
-        )),
         status => Err(failed(&format!(
-            "status {status}; etcd may be of an earlier release"
+            "status {status}; if the etcd of this host is too old, upgrade and restart it"
         ))),
     }
 }

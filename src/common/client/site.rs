@@ -2,11 +2,12 @@
 
 use serde::de::DeserializeOwned;
 
+use oxetcd_base::cluster::ClusterVersion;
 use oxetcd_fleet::history::RefusedChange;
 use oxetcd_fleet::services::view::{SERVICES_PATH, ServiceView};
 use oxetcd_fleet::site::{REFUSED_DIFF_PATH, SITES_PATH, SiteHooks, SiteStatus, StoredSite};
 
-use super::{Client, HookKeysError, RecordError, Request, records};
+use super::{Answer, Client, HookKeysError, RecordError, Request, records};
 
 #[doc(hidden)]
 impl Client {
@@ -16,8 +17,15 @@ impl Client {
     }
 
     pub async fn fetch_site_status(&self, site: &str) -> Result<SiteStatus, RecordError> {
-        self.fetch_about_site(&format!("{SITES_PATH}{}", encode(site)))
-            .await
+        let target = format!("{SITES_PATH}{}", encode(site));
+        let response = self.send_repeatedly(Request::page(&target)).await?;
+        let status: SiteStatus = parse(&response)?;
+
+        // An older cluster would ignore some of a site's settings.
+        if response.is_too_old || status.cluster_version < ClusterVersion::V9.0 {
+            return Err(records::refuse_old_cluster(&response.member));
+        }
+        Ok(status)
     }
 
     pub async fn fetch_service_view(&self, site: &str) -> Result<ServiceView, RecordError> {
@@ -38,21 +46,17 @@ impl Client {
     }
 
     async fn fetch_about_site<T: DeserializeOwned>(&self, target: &str) -> Result<T, RecordError> {
-        let response = self.send_repeatedly(Request::page(target)).await?;
-        if !response.is_success()
-            && let Ok(RefusedChange { message, .. }) = serde_json::from_slice(&response.body)
-        {
-            return Err(RecordError::Refused(message));
-        }
-
-        match records::parse(&response) {
-            Err(error) if error.is_unsupported() => Err(RecordError::Unsupported(format!(
-                "{} knows no sites: upgrade all members to oxetcd 0.5.0 or later",
-                response.member
-            ))),
-            result => result,
-        }
+        parse(&self.send_repeatedly(Request::page(target)).await?)
     }
+}
+
+fn parse<T: DeserializeOwned>(response: &Answer) -> Result<T, RecordError> {
+    if !response.is_success()
+        && let Ok(RefusedChange { message, .. }) = serde_json::from_slice(&response.body)
+    {
+        return Err(RecordError::Refused(message));
+    }
+    records::parse(response)
 }
 
 fn encode(name: &str) -> String {

@@ -134,17 +134,17 @@ pub struct ApplyRequest {
     /// The ID of the last change that the job has seen. If it is set, and the keyspace has a later
     /// apply or undo, the request is refused.
     ///
-    /// It is sent in the URL, because members of release 0.4.0 refuse unknown fields in the body.
+    /// It is sent in the URL, not in the body.
     #[serde(skip)]
     pub after: Option<u64>,
-    /// The host that tries the change before the other healthy hosts. Needs cluster version 7.
+    /// The host that tries the change before the other healthy hosts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first: Option<String>,
 }
 
 impl WantedKeys {
     /// Returns the key of a change that has one key and no prefix, as `etcdctl set --wait` sends it.
-    /// Such a change owns nothing, and leaves all other keys alone. It needs cluster version 9.
+    /// Such a change owns nothing, and leaves all other keys alone.
     pub fn single_key(&self) -> Option<&str> {
         match self.keys.as_slice() {
             [(key, _)] if self.prefixes.is_empty() => Some(key),
@@ -266,8 +266,7 @@ pub struct HistoryQuery {
     pub limit: Option<usize>,
     /// Whether to return every changed key with its values. Otherwise, each record lists only its first few key names.
     pub values: bool,
-    /// Whether to include values even for changes that involve secret keys. Members older than
-    /// 0.4.0 reject this parameter.
+    /// Whether to include values even for changes that involve secret keys.
     pub secrets: bool,
 }
 
@@ -291,7 +290,7 @@ pub struct HistoryPage {
     /// The caller's identity, in the format of [`HistoryEntry::by`].
     pub caller: String,
     /// Whether the queried key is secret. Absent unless the query names a keyspace and a key that
-    /// the caller may read, and at members before 0.5.0.
+    /// the caller may read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub is_secret: Option<bool>,
     /// The secret keys and prefixes at or below the queried key, as far as the caller may read them.

@@ -87,7 +87,7 @@ pub struct HookGroup {
     pub prefix: String,
     pub hosts: Vec<GroupHost>,
     /// Whether hosts would trust the hook definitions that the caller writes. This requires an
-    /// authenticated caller, enabled access control, and cluster version 6 or later.
+    /// authenticated caller, and enabled access control.
     pub trusts_caller: bool,
     /// Whether callers without credentials may write below the prefix.
     pub is_open_to_guests: bool,
@@ -96,11 +96,10 @@ pub struct HookGroup {
     /// The roles of sites' clients that may write below the prefix. Empty unless the caller is root.
     #[serde(default)]
     pub client_roles: Vec<String>,
-    /// The state hooks of the whole fleet, which a hook's `after` can name. Members before 0.5.0
-    /// send none.
+    /// The state hooks of the whole fleet, which a hook's `after` can name.
     #[serde(default)]
     pub fleet_hooks: Vec<OrderedHook>,
-    /// The cluster version. Members before 0.5.0 send none.
+    /// The cluster version.
     #[serde(default)]
     pub cluster_version: Option<u32>,
 }
@@ -126,12 +125,11 @@ pub struct GroupHost {
     /// The host's warnings about the files of removed hooks. Empty for an anonymous caller.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub leftovers: Vec<String>,
-    /// The names by which a hook's `services` can refer to this host's announcers. Members before
-    /// 0.5.0 send none.
+    /// The names by which a hook's `services` can refer to this host's announcers.
     #[serde(default)]
     pub service_names: Option<Vec<String>>,
-    /// The requested rights that the host lacks. `None` for an anonymous caller, for too many
-    /// rights, and from members before 0.5.0.
+    /// The requested rights that the host lacks. `None` for an anonymous caller, and for too many
+    /// rights.
     #[serde(default)]
     pub denied: Option<Vec<HostRight>>,
     /// The host's [`HookSource::schema`].

@@ -28,7 +28,7 @@ pub struct HookSource {
     pub fault: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub rejected: Vec<RejectedHook>,
-    /// The [`HOOK_SCHEMA`] of the hook service. It is 0 before release 0.5.0.
+    /// The [`HOOK_SCHEMA`] of the hook service.
     pub schema: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub site: Option<SiteSource>,

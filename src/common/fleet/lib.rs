@@ -12,9 +12,9 @@
 //! - `copies`: the limits of the files that hooks copy from keys.
 //! - `masking`: hides a site's secrets in the output of commands.
 //! - `renewal`: batched TTL renewals.
-//! - `compat`: the results and the records of older releases.
+//! - `release`: the oldest release that is supported beside this one.
+//! - `migrate`: the failures and the records that earlier releases have stored.
 
-pub mod compat;
 pub mod contact;
 pub mod copies;
 pub mod fallback;
@@ -22,6 +22,8 @@ pub mod history;
 pub mod hook_keys;
 pub mod hook_source;
 pub mod masking;
+pub mod migrate;
+pub mod release;
 pub mod renewal;
 pub mod report;
 pub mod rollout;

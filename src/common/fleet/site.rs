@@ -57,7 +57,6 @@ pub struct SiteStatus {
     /// Whether hosts run services that no apply has confirmed in this cluster, as after a rebuild or
     /// a restore. The undo of the next apply could retire those services.
     pub has_held_services: bool,
-    /// Members before release 0.6.0 leave this at 0.
     pub cluster_version: u32,
     /// The clients that are enrolled with their role `SITE.client.NAME`, by name. Members before release 0.8.0 send `None`.
     pub clients: Option<BTreeMap<String, SiteClient>>,
@@ -94,7 +93,7 @@ pub struct SiteHost {
     pub key: Option<String>,
     pub role: Option<String>,
     pub has_opted_in: bool,
-    /// The `HOOK_SCHEMA` of the host's hook service. Members before release 0.6.0 leave it at 0.
+    /// The `HOOK_SCHEMA` of the host's hook service.
     pub schema: u32,
     pub is_silent: bool,
     pub is_drained: bool,

@@ -8,7 +8,7 @@ use oxetcd_base::api::Api;
 use oxetcd_hookfile::schema::key_hook::parse_key_hook;
 use oxetcd_template::site::{SiteVars, VarValue};
 
-use oxetcd_fleet::compat::read_cause;
+use oxetcd_fleet::migrate::read_cause;
 use oxetcd_fleet::report::{CauseKind, FailureCause, HealthResult, TurnStep};
 
 use super::{Compiled, HostFailure, SourceFile, Sources, compile, load};

@@ -47,9 +47,6 @@ to remove any. A scalar is stored as it is typed, \
 and a list as JSON. With --wait, it exits with 5 if a hook fails, a value of the file is reverted or the time is over, also after an undo. \
 A top-level `secret: true` acts as --no-values, and hides the values in the history too.";
 
-const SECRET_UNSUPPORTED: &str = "`secret: true` needs cluster version 6, so nothing was changed: upgrade all members and run \
-     etcdctl cluster-version raise, or use --no-values, with which the history still shows the values";
-
 const TEMPORARY_KEY: &str = "the key has a TTL or a lease, which an undo could not restore, so nothing was changed: \
      to make the key permanent, use --wait instead of --undo-on-failure";
 
@@ -132,8 +129,9 @@ async fn apply(
     limit: Option<Duration>,
     report: &mut ChangeReport,
 ) -> Result<(), Exit> {
-    if keys.is_secret() && !session.client.fetch_rollouts().await?.has_coordinator {
-        return Err(Exit::refused(SECRET_UNSUPPORTED));
+    if keys.is_secret() {
+        // This request fails at a cluster that is too old to hide the values in its history.
+        session.client.fetch_rollouts().await?;
     }
 
     let mut queue = QueueWait::new(flags.now, limit);
@@ -180,11 +178,7 @@ async fn apply(
     };
 
     let following = Box::pin(wait.follow(queue.deadline()));
-    let result = if hooks.has_outcomes {
-        checked.unused.guard_wait(session, following).await
-    } else {
-        following.await
-    };
+    let result = checked.unused.guard_wait(session, following).await;
 
     // Print any template warnings that have appeared since the change was applied. Use a timeout,
     // because the cluster may have stopped responding while this command waited for the hosts.
@@ -229,8 +223,7 @@ async fn try_write(
         awaited = Some(hooks);
     }
 
-    let is_guarded =
-        flags.undo_on_failure && awaited.as_ref().is_some_and(|hooks| hooks.has_outcomes);
+    let is_guarded = flags.undo_on_failure && awaited.is_some();
     let request = ApplyRequest {
         wanted: wanted.clone(),
         expect: Some(checked.plan.state.clone()),

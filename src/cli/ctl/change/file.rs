@@ -11,9 +11,7 @@ use oxetcd_base::access::site_layout::FILE_LABEL;
 use oxetcd_base::api::Api;
 use oxetcd_base::util::plural::counted;
 use oxetcd_client::HistoryError;
-use oxetcd_fleet::history::{
-    ChangeRefusal, KeyDiff, PlannedChange, SINGLE_KEY_UNSUPPORTED, WantedKeys,
-};
+use oxetcd_fleet::history::{ChangeRefusal, KeyDiff, PlannedChange, WantedKeys};
 use oxetcd_fleet::hook_keys::HookGroup;
 use oxetcd_site::find_site_file;
 use oxetcd_site::keys_file::KeysFile;
@@ -25,9 +23,6 @@ use crate::rollout::explain::to_line;
 use crate::session::Session;
 use crate::terminal::diff::{DiffValues, format_key_diff, to_safe_line};
 use crate::{Exit, GlobalOptions};
-
-/// The words with which members before 0.8.0 refuse a single key.
-const PREFIX_REQUIRED: &str = "a change needs 1 to 4096 prefixes";
 
 #[derive(Args)]
 pub(super) struct KeysFileFlags {
@@ -210,16 +205,12 @@ impl LoadedKeys<'_> {
     }
 }
 
-/// Converts an error to an [`Exit`], and names the flags if the server is too old for a single key.
+/// Converts an error to an [`Exit`], and names the flags if the server does not support them.
 fn explain_for_single_key(error: HistoryError) -> Exit {
     match &error {
-        HistoryError::Refused(ChangeRefusal::Unsupported) => Exit::refused(SINGLE_KEY_UNSUPPORTED),
-        HistoryError::Refused(ChangeRefusal::Invalid(reason)) if reason == PREFIX_REQUIRED => {
-            Exit::refused(SINGLE_KEY_UNSUPPORTED)
-        }
-        HistoryError::Request(cause) if cause.is_unsupported() => Exit::refused(
-            "--wait, --undo-on-failure and -m need oxetcd with cluster version 9, which this server is not, so nothing was changed: leave them out",
-        ),
+        HistoryError::Request(cause) if cause.is_unsupported() => Exit::refused(format!(
+            "{cause}; nothing was changed, because --wait, --undo-on-failure and -m cannot work there: leave them out"
+        )),
         HistoryError::Refused(_) | HistoryError::Request(_) => error.into(),
     }
 }

@@ -7,7 +7,7 @@ use super::report::ChangeReport;
 use crate::rollout::print_warning;
 use crate::session::Session;
 
-/// Warns of the leftovers of an undo. Hosts and members before release 0.6.0 report none.
+/// Warns of the leftovers of an undo.
 pub(super) fn report_leftovers(
     session: &Session,
     progress: &ChangeProgress,

@@ -3,7 +3,6 @@
 
 pub(super) mod apply;
 mod check;
-mod compat;
 pub(super) mod diff;
 mod file;
 mod hook_keys;

@@ -17,7 +17,7 @@ use super::revert::list_reverted;
 use super::verb::Verb;
 use crate::Exit;
 use crate::rollout::explain::RESPONSE_TIMEOUT;
-use crate::rollout::{POLL_INTERVAL, WaitDeadline, fetch_queue, print_progress, print_warning};
+use crate::rollout::{POLL_INTERVAL, WaitDeadline, print_progress, print_warning};
 use crate::session::Session;
 
 /// The grace period before a job overtakes a stuck change. The restart of a hook service or a
@@ -27,9 +27,6 @@ const STUCK_GRACE: Duration = Duration::from_secs(5);
 /// The maximum number of times that a job waits for further ordinary writes. Those do not queue, so
 /// a program that keeps writing a watched key would otherwise block the job forever.
 const WRITE_WAITS_MAX: usize = 10;
-
-const NOT_EXCLUSIVE: &str = "below cluster version 7, two waiting jobs may start together: \
-     upgrade all members, then run etcdctl cluster-version raise";
 
 /// A job's wait for the changes ahead of it.
 #[derive(Default)]
@@ -117,7 +114,7 @@ impl QueueWait {
         let mut has_waited = false;
 
         loop {
-            let read = || fetch_queue(session, wanted, &query);
+            let read = || session.client.fetch_change_queue(&query);
             let mut queue = deadline.retry(session, read).await?;
             // A job that changes nothing follows the open changes instead of waiting for them here.
             // After an undo, it would only repeat the failure.
@@ -205,10 +202,7 @@ impl QueueWait {
 
         let others = passed.ahead.iter();
         let others = others.filter(|change| !self.reverted.contains(&change.id));
-        let mut warnings = Vec::from_iter(others.map(describe_skip));
-        if !passed.is_exclusive && !self.awaited.is_empty() {
-            warnings.push(NOT_EXCLUSIVE.to_owned());
-        }
+        let warnings = Vec::from_iter(others.map(describe_skip));
         for warning in &warnings {
             print_warning(session, warning);
         }

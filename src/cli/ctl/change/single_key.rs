@@ -19,7 +19,7 @@ const AS_CHANGE: &str = "as-change";
 
 /// The paragraph about the flags in the help of both commands.
 pub(crate) const HELP: &str = "With --wait, --undo-on-failure or -m, the key is applied as one change in the history, with the output and \
-the exit statuses of apply. --timeout then limits the whole wait. This needs cluster version 9, and permission to read and write the key.";
+the exit statuses of apply. --timeout then limits the whole wait. This needs permission to read and write the key.";
 
 /// Adds the flags to `command`. They are refused together with its flags in `excluded`.
 pub(crate) fn add_flags(command: Command, excluded: &[&'static str]) -> Command {

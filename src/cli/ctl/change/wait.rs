@@ -1,6 +1,6 @@
 //! The `--wait` option of `apply` and `undo`.
 //!
-//! From cluster version 6 on, the leader records the outcome of each change, and performs any
+//! The leader records the outcome of each change, and performs any
 //! automatic undo. The `Observer` polls until the job has a verdict, and this module reports it.
 
 use std::time::Duration;
@@ -19,7 +19,6 @@ use oxetcd_rollout::verdict::{
     find_decisive_change,
 };
 
-use super::compat::UnguardedChange;
 use super::instances::explain_down;
 use super::interruption::{PendingWork, set_pending};
 use super::leftovers::report_leftovers;
@@ -29,7 +28,7 @@ use super::verb::Verb;
 use crate::Exit;
 use crate::rollout::explain::describe;
 use crate::rollout::{
-    AppliedFile, AwaitedHooks, FollowedChange, KeysReport, Observer, WaitDeadline, explain_lagging,
+    AppliedFile, AwaitedHooks, FollowedChange, Observer, WaitDeadline, explain_lagging,
     print_progress, print_warning,
 };
 use crate::session::Session;
@@ -113,11 +112,7 @@ impl<'a> ChangeWait<'a> {
                 Verb::Apply { .. } | Verb::Revert => Goal::File,
                 Verb::Undo => Goal::Undo,
             },
-            change: if self.hooks.has_outcomes {
-                self.change.id
-            } else {
-                None
-            },
+            change: self.change.id,
             start: self.hooks.start.clone(),
             allows_no_hooks: self.hooks.is_site,
             ..Job::default()
@@ -179,7 +174,7 @@ impl<'a> ChangeWait<'a> {
         if let Some(waited) = &observer.keys
             && let Err(exit) = waited.to_result()
         {
-            return self.explain_keys(waited, exit).await;
+            return self.explain_keys(exit);
         }
 
         let exit = match fault {
@@ -280,28 +275,14 @@ impl<'a> ChangeWait<'a> {
     }
 
     /// Adds to `exit`, the failure of the present keys, what has become of the job's change.
-    async fn explain_keys(&mut self, waited: &KeysReport, exit: Exit) -> Exit {
+    fn explain_keys(&self, exit: Exit) -> Exit {
         let Some(id) = self.change.id else {
             let note = "this run changed no key; etcdctl history lists the earlier changes";
             return exit.with_note(note);
         };
-        if self.hooks.has_outcomes {
-            let note =
-                format!("change {id} was not undone, because the failure is about other keys");
-            return exit.with_note(&note);
-        }
-
-        let Some(file) = self.file else {
-            return exit;
-        };
-        let failed = UnguardedChange {
-            session: self.session,
-            hooks: self.hooks,
-            id,
-            plan: file.plan,
-            limit: self.limit,
-        };
-        Box::pin(failed.conclude(self.verb, waited, exit, self.report)).await
+        exit.with_note(&format!(
+            "change {id} was not undone, because the failure is about other keys"
+        ))
     }
 
     /// Builds the error for values that are not in force, although the job's change has not failed.
@@ -355,7 +336,7 @@ impl<'a> ChangeWait<'a> {
     }
 
     /// Warns about the parts of the change that `--wait` cannot verify: hooks that could not be
-    /// checked (for example on an older release), and changed prefixes that no hook watches.
+    /// checked because their host is too old, and changed prefixes that no hook watches.
     fn report_gaps(&mut self, progress: &ChangeProgress, mut unwatched: Vec<String>) {
         for HookResult {
             host, group, stage, ..

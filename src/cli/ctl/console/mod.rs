@@ -76,7 +76,7 @@ async fn check_member(client: &Client) -> Result<(), Exit> {
             .await?;
         if answer.status == 404 {
             return Err(Exit::refused(format!(
-                "etcdctl console needs oxetcd 0.7.0 or later on {}: upgrade the members",
+                "etcdctl console finds no console at {}: it is not oxetcd, or its release is too old",
                 answer.member
             )));
         }

@@ -1,7 +1,7 @@
 //! Finds the keys and locks that a drained host has not withdrawn.
 //!
-//! The host's status report normally lists its announcers and lock holders. It omits those that run
-//! release 0.1.0, or cannot reach the local etcd socket. To find their keys, this module also
+//! The host's status report normally lists its announcers and lock holders. It omits those that
+//! cannot reach the local etcd socket. To find their keys, this module also
 //! searches the service and lock directories.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -320,6 +320,15 @@ fn cluster_version(members: &[Member<'_>]) -> Finding {
     let supported = "oxetcd_cluster_version_supported";
     let (current, available) = (highest("oxetcd_cluster_version"), highest(supported));
     let text = format!("the cluster version is {current}");
+    if current < f64::from(ClusterVersion::V9.0) {
+        let advice = "save a backup, and upgrade the members as the changelog describes";
+        return finding(
+            Level::Problem,
+            "upgrade",
+            format!("{text}, which is too old for this etcdctl"),
+            advice,
+        );
+    }
     if current >= available {
         return finding(Level::Ok, "upgrade", text, "");
     }
@@ -332,16 +341,10 @@ fn cluster_version(members: &[Member<'_>]) -> Finding {
     } else {
         format!("upgrade {}, then", older.join(", "))
     };
-    let v3 = f64::from(ClusterVersion::V3.0);
-    let effect = if current < v3 && available >= v3 {
-        ", which keeps the v3 API off"
-    } else {
-        ""
-    };
     finding(
         Level::Warning,
         "upgrade",
-        format!("{text}{effect}; {available} is available"),
+        format!("{text}; {available} is available"),
         format!("{first}: etcdctl cluster-version raise"),
     )
 }

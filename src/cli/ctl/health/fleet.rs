@@ -18,7 +18,7 @@ const CHECK: &str = "hosts";
 /// The number of findings that are listed, the worst first; a last one counts the others.
 const FINDINGS_MAX: usize = 20;
 
-/// Names the problems of all hosts. A cluster of an earlier release gives no finding.
+/// Names the problems of all hosts. A cluster of etcd gives no finding.
 pub(super) async fn diagnose(
     session: &Session,
     survey: &Survey,

@@ -38,11 +38,7 @@ impl RolloutSurvey {
     pub(super) async fn diagnose(&self, session: &Session, details: HaltDetails) -> Vec<Finding> {
         let overview = &self.0;
         // The coordinator's advice already takes account of silent hosts.
-        let silent = if overview.has_coordinator || overview.rollouts.is_empty() {
-            SilentHosts::default()
-        } else {
-            SilentHosts::read(session, &overview.rollouts).await
-        };
+        let silent = SilentHosts::default();
 
         let mut findings = Vec::new();
         for rollout in &overview.rollouts {
@@ -156,9 +152,6 @@ fn diagnose_hosts(rollout: &ListedRollout, silent: &SilentHosts) -> Vec<Finding>
         report(Level::Warning, &note, advice);
     }
 
-    if let Some(note) = explain::describe_old_agents(rollout) {
-        report(Level::Warning, &note, "");
-    }
     findings
 }
 

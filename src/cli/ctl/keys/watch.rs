@@ -115,6 +115,7 @@ impl Following<'_> {
                         raft_term,
                         // Not part of the output.
                         is_oxetcd: false,
+                        is_too_old: false,
                         body: Bytes::new(),
                     });
                     if self.is_another_cluster() {

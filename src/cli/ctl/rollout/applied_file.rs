@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use oxetcd_client::RecordError;
 use oxetcd_fleet::history::{ByteString, HistoryEntry, HistoryQuery, PlannedChange, WantedKeys};
-use oxetcd_fleet::rollout::{ChangeOutcome, ChangeQueue, ChangeQueueQuery, OpenChange, OpenState};
+use oxetcd_fleet::rollout::{ChangeOutcome, ChangeQueueQuery, OpenChange, OpenState};
 use oxetcd_template::watched::tree::is_within;
 
-use super::compat::estimate_queue;
 use super::deadline::WaitDeadline;
 use crate::session::Session;
 
@@ -83,7 +82,7 @@ impl AppliedFile<'_> {
             keys: self.wanted.list_roots(),
             job: None,
         };
-        let mut open = fetch_queue(self.session, self.wanted, &query).await?.ahead;
+        let mut open = self.session.client.fetch_change_queue(&query).await?.ahead;
         open.retain(|change| {
             !change.is_write && matches!(change.state, OpenState::Running | OpenState::Waiting)
         });
@@ -127,17 +126,6 @@ pub(crate) fn name_input(wanted: &WantedKeys) -> &'static str {
         "value"
     } else {
         "file"
-    }
-}
-
-pub(crate) async fn fetch_queue(
-    session: &Session,
-    wanted: &WantedKeys,
-    query: &ChangeQueueQuery,
-) -> Result<ChangeQueue, RecordError> {
-    match session.client.fetch_change_queue(query).await {
-        Err(error) if error.is_final() => estimate_queue(session, wanted).await,
-        result => result,
     }
 }
 

@@ -10,7 +10,7 @@ use super::explain::{SilentHosts, to_line};
 pub(crate) struct Waiters<'a> {
     hosts: Vec<&'a str>,
     obstacle: &'a Obstacle,
-    /// The detailed reason why the first host in `hosts` must wait. `None` below cluster version 6.
+    /// The detailed reason why the first host in `hosts` must wait.
     blocker: Option<&'a ListedBlocker>,
 }
 
@@ -132,8 +132,7 @@ impl Waiters<'_> {
             return blocker.advice();
         }
 
-        // Derive the advice from `obstacle` instead, because `blocker` is not reported below
-        // cluster version 6.
+        // Derive the advice from `obstacle` if the member has listed no `blocker`.
         let awaited = self.obstacle.host()?;
         // Suggest skipping the blocking host only if it is silent, broken or drained. Skipping a
         // host in the middle of its turn would take two hosts out of service at once.

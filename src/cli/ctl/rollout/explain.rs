@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use oxetcd_base::access::site_layout::apply_role;
 use oxetcd_fleet::report;
-use oxetcd_fleet::report::legacy::tells_of_foreign_file;
+use oxetcd_fleet::report::phrases::tells_of_foreign_file;
 use oxetcd_fleet::report::view::Presence;
 use oxetcd_fleet::rollout::advice::{
     format_command, format_host_command, format_resume, format_undo,
@@ -27,9 +27,6 @@ use crate::site_names::{find_service, name_keys_of};
 /// A request that polls a rollout also gets at least this long, even if the command's deadline is
 /// sooner.
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-
-pub(super) const OLD_CLUSTER: &str = "below cluster version 5, rollouts and reboots ignore each other, and rollout wait \
-     misses edits of hook files: see etcdctl cluster-version";
 
 const OUTPUT_WITHHELD: &str = "its output needs permission: root can read it and, with `show-output: readers`, so can \
      those who may read all keys of the hook; as root";
@@ -290,20 +287,4 @@ pub(crate) fn describe_files(rollout: &ListedRollout) -> Option<String> {
         "the hook files differ: one on {}",
         groups.join("; another on ")
     )))
-}
-
-/// Returns an upgrade warning that names the hosts whose hook service is older than release 0.3.0,
-/// or `None` if there are none.
-pub(crate) fn describe_old_agents(rollout: &ListedRollout) -> Option<String> {
-    let old = rollout.hosts.iter().filter(|host| host.lacks_rule);
-    let names = Vec::from_iter(old.map(|host| host.name.as_str())).join(", ");
-    if names.is_empty() {
-        return None;
-    }
-
-    Some(format!(
-        "the hook on {} lacks the rule of 0.3.0: its turn may end before the service is back, and rollout wait misses edits of \
-             its file; upgrade, and restart etcd-hooks",
-        to_line(&names)
-    ))
 }

@@ -45,10 +45,6 @@ pub(super) const CONFIRMATION_MIN: Duration = Duration::from_secs(2);
 /// The state hooks that a command waits for.
 pub(crate) struct AwaitedHooks {
     pub(super) selection: RolloutSelection,
-    /// Whether the cluster can probe hosts, which needs cluster version 5.
-    has_shared_queue: bool,
-    /// Whether the leader records the outcome of each change, which needs cluster version 6.
-    pub(crate) has_outcomes: bool,
     query: ProgressQuery,
     /// The rollouts whose hooks are asked to reread their keys at once.
     groups: Vec<Group>,
@@ -71,11 +67,9 @@ pub(crate) struct ChangePoller {
 
 impl AwaitedHooks {
     /// Selects hooks for a job that follows no change.
-    pub(super) fn new(selection: RolloutSelection, overview: &Overview) -> Self {
+    pub(super) fn new(selection: RolloutSelection) -> Self {
         Self {
             selection,
-            has_shared_queue: overview.has_shared_queue,
-            has_outcomes: overview.has_coordinator,
             query: ProgressQuery::default(),
             groups: Vec::new(),
             start: ChangeProgress::default(),
@@ -94,17 +88,9 @@ impl AwaitedHooks {
         api: Api,
         prefixes: &[String],
     ) -> Result<Self, Exit> {
-        let overview = session.client.fetch_rollouts().await?;
-        if overview.has_coordinator {
-            return Self::discover(session, api, prefixes, false).await;
-        }
-
-        let prefixes = prefixes.to_vec();
-        let hooks = Self::new(RolloutSelection::Overlapping { api, prefixes }, &overview);
-        hooks
-            .selection
-            .filter(hooks.fetch_rollouts(session, &[]).await?)?;
-        Ok(hooks)
+        // This request fails at a cluster that is too old to record the outcome of a change.
+        session.client.fetch_rollouts().await?;
+        Self::discover(session, api, prefixes, false).await
     }
 
     /// Finds the hooks of a site. There may be none yet, because the change itself creates them.
@@ -156,8 +142,6 @@ impl AwaitedHooks {
                 api,
                 prefixes: prefixes.to_vec(),
             },
-            has_shared_queue: true,
-            has_outcomes: true,
             query,
             groups: Vec::new(),
             start: progress,
@@ -178,17 +162,13 @@ impl AwaitedHooks {
         self.selection.filter(deadline.retry(session, read).await?)
     }
 
-    /// Fetches the rollouts. From cluster version 5 on, also asks the hosts of the rollouts in
+    /// Fetches the rollouts. Also asks the hosts of the rollouts in
     /// `probed` to reread their keys and hook files, and to confirm that they are up to date.
     pub(super) async fn fetch_rollouts(
         &self,
         session: &Session,
         probed: &[Group],
     ) -> Result<Overview, RecordError> {
-        if !self.has_shared_queue {
-            return session.client.fetch_rollouts().await;
-        }
-
         let query = RolloutQuery {
             prefixes: self.selection.list_prefixes(),
             probe: probed.to_vec(),

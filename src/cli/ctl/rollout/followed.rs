@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use oxetcd_fleet::report::legacy::tells_of_denied_read;
+use oxetcd_fleet::report::phrases::tells_of_denied_read;
 use oxetcd_fleet::rollout::{
     AutomaticUndo, ChangeOutcome, ChangeProgress, Group, HookResult, HookStage, ListedHalt,
     ListedRollout, Overview, Phase, Supersession, Suspect,

@@ -1,12 +1,11 @@
-//! Formats the status of state hooks. The cluster reports that status only at cluster version 6 and
-//! later.
+//! Formats the status of state hooks.
 
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
 use oxetcd_fleet::hook_keys::SOURCE_NAME;
-use oxetcd_fleet::report::legacy::tells_of_foreign_file;
+use oxetcd_fleet::report::phrases::tells_of_foreign_file;
 use oxetcd_fleet::rollout::advice::format_host_command;
 use oxetcd_fleet::rollout::{Group, HookResult, HookStage, ListedHost, ListedRollout, Overview};
 

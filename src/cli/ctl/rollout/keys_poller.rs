@@ -14,7 +14,6 @@ use oxetcd_rollout::verdict::{AwaitedKeys, JobObservations, KeysProgress, KeysVe
 use oxetcd_template::watched::subject::Subject;
 
 use super::applied_file::read_history_until;
-use super::compat::backdate_versions;
 use super::deadline::WaitDeadline;
 use super::explain::RESPONSE_TIMEOUT;
 use super::follow::{AwaitedHooks, CONFIRMATION_MIN, POLL_INTERVAL, choose_pause};
@@ -54,9 +53,6 @@ impl<'a> KeysPoller<'a> {
 
         let mut keys = AwaitedKeys::new(prefixes, selection.is_named(), first);
         read_new_versions(session, &mut keys).await?;
-        if !selection.is_named() {
-            backdate_versions(session, &mut keys).await;
-        }
 
         Ok(Self {
             session,
@@ -107,7 +103,7 @@ impl<'a> KeysPoller<'a> {
         }
 
         let mut progress: KeysProgress = self.keys.to_progress(waited);
-        progress.may_miss_hook &= self.hooks.selection.has_all_hooks(overview);
+        progress.may_miss_hook &= self.hooks.selection.has_all_hooks();
         seen.record_keys(progress);
 
         let pause = choose_pause(overview, waited, self.deadline.remaining());
@@ -179,16 +175,12 @@ impl<'a> KeysPoller<'a> {
         Ok((latest, self.fetch_hooks().await?))
     }
 
-    /// Fetches the status of the selected hooks from the cluster. Returns an empty result below
-    /// cluster version 6, where the cluster does not track that status.
+    /// Fetches the status of the selected hooks from the cluster.
     async fn fetch_hooks(&mut self) -> Result<ChangeProgress, RecordError> {
         let selection = &self.hooks.selection;
         let overview = &self.keys.overview;
-        let has_all_hooks = selection.has_all_hooks(overview);
+        let has_all_hooks = selection.has_all_hooks();
         let mut selected = ChangeProgress::default();
-        if !overview.has_coordinator {
-            return Ok(selected);
-        }
 
         for api in [Api::V2, Api::V3] {
             let mut named = selection.list_prefixes();

@@ -8,7 +8,6 @@ use oxetcd_fleet::rollout::{HookStage, ListedHost, ListedRollout, Phase};
 use oxetcd_rollout::verdict::{
     AwaitedKeys, ChangeFault, ChangeVerdict, Reversal, has_halted_by_loss,
 };
-use oxetcd_system::host::stderr;
 
 use super::explain::{self, SilentHosts, describe, indent, name_phase, to_line};
 use super::faults::describe_lost_instances;
@@ -134,15 +133,8 @@ impl KeysReport {
             for host in skipped {
                 text += &format!("{name}: {}\n", self.describe_host(rollout, host));
             }
-
-            if let Some(note) = explain::describe_old_agents(rollout) {
-                stderr::line(format_args!("etcdctl: warning: {name}: {note}"));
-            }
         }
 
-        if !self.keys.overview.has_shared_queue {
-            stderr::line(format_args!("etcdctl: warning: {}", explain::OLD_CLUSTER));
-        }
         session.output.print_report(&text, &json)
     }
 
@@ -258,11 +250,10 @@ impl KeysReport {
             return String::new();
         }
 
-        let (purpose, verb) = if self.keys.overview.has_shared_queue && !self.silent.has(&host.name)
-        {
-            ("to take it out of service and go on", "drain")
-        } else {
+        let (purpose, verb) = if self.silent.has(&host.name) {
             ("if it is gone for good", "forget")
+        } else {
+            ("to take it out of service and go on", "drain")
         };
         format!(
             "\n  to find the cause: {}\n  {purpose}: {}",

@@ -2,7 +2,6 @@
 
 mod applied_file;
 pub(super) mod blockers;
-mod compat;
 mod deadline;
 mod early_causes;
 pub(super) mod explain;
@@ -27,12 +26,12 @@ use oxetcd_base::api::Api;
 use oxetcd_client::RecordError;
 use oxetcd_fleet::rollout::Overview;
 
-pub(crate) use self::applied_file::{AppliedFile, fetch_queue, name_input};
+pub(crate) use self::applied_file::{AppliedFile, name_input};
 pub(crate) use self::deadline::WaitDeadline;
 pub(crate) use self::follow::{AwaitedHooks, POLL_INTERVAL, explain_lagging};
 pub(crate) use self::followed::FollowedChange;
 pub(crate) use self::keys_report::KeysReport;
-pub(crate) use self::observer::{Observer, await_keys, describe_down};
+pub(crate) use self::observer::{Observer, describe_down};
 pub(crate) use self::progress::{print_progress, print_warning};
 use self::selection::RolloutSelection;
 pub(crate) use self::status::explain_host;
@@ -80,7 +79,7 @@ pub(crate) fn command() -> Command {
                 "pause",
                 "Let running turns finish, and grant no more except for an undo or a rollback.",
                 "Example: etcdctl rollout pause web\n\
-                 Needs write permission for the hook's first key, and cluster version 6. Hooks without rollout go on.",
+                 Needs write permission for the hook's first key. Hooks without rollout go on.",
             )
             .arg(key().required(true)),
             verb(
@@ -110,7 +109,7 @@ pub(crate) fn command() -> Command {
                 "Let a waiting host apply one change or reboot, even if that takes a service down.",
                 "Example: etcdctl rollout override w1 web\n\
                  etcdctl rollout status shows beforehand what this would take down. Halts and at-once still apply.\n\
-                 Without a key or an option, it covers all waiting hooks of the host, and its reboot. Needs root and cluster version 6.",
+                 Without a key or an option, it covers all waiting hooks of the host, and its reboot. Needs root.",
             )
             .args([host(), key()]),
         ])
@@ -155,7 +154,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         match verb {
             "pause" | "unpause" => operator::set_pause(session, overview, verb == "pause").await,
             "resume" => operator::resume(session, overview).await,
-            "release" if overview.has_shared_queue && selection.is_all() => {
+            "release" if selection.is_all() => {
                 operator::release_everywhere(session, overview, host()).await
             }
             "release" => operator::release(session, overview, host()).await,

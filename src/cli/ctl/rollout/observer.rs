@@ -125,7 +125,7 @@ impl<'a> Observer<'a> {
 
             Question::OtherJobs => {
                 // If the other jobs cannot be read, report the failure that is known.
-                if !self.hooks.has_outcomes || self.poll_other_jobs(inquiry).await.is_err() {
+                if self.poll_other_jobs(inquiry).await.is_err() {
                     self.seen.give_up(inquiry.question);
                 }
             }

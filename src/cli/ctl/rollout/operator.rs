@@ -14,12 +14,6 @@ pub(super) async fn set_pause(
     overview: Overview,
     is_paused: bool,
 ) -> Result<(), Exit> {
-    if !overview.has_coordinator {
-        return Err(Exit::refused(
-            "a pause needs cluster version 6: upgrade all members, then run etcdctl cluster-version raise",
-        ));
-    }
-
     let mut lines = Vec::new();
     for rollout in &overview.rollouts {
         let group = &rollout.group;

@@ -12,9 +12,10 @@ use oxetcd_fleet::rollout::{Group, ListedRollout, Overview, RestartRequest};
 use oxetcd_rollout::verdict::ChangeFault;
 
 use super::explain::{describe, to_line};
+use super::observer::await_keys;
 use super::operator::explain_refusal;
 use super::selection::RolloutSelection;
-use super::{AwaitedHooks, KeysReport, WaitDeadline, await_keys, timeout_option};
+use super::{AwaitedHooks, KeysReport, WaitDeadline, timeout_option};
 use crate::session::{self, Session};
 use crate::site_names::{find_service, name_keys_of};
 use crate::steps::{StepDisplay, show_output_option};
@@ -26,7 +27,7 @@ pub(crate) fn command() -> Command {
         .after_help(
             "Example: etcdctl restart web\n\n\
              Exits with 5, and names the hosts that have not restarted, if one fails, is drained or silent, or the time is over.\n\
-             For a hook of your own, it needs the setting rollout, write permission for the hook's first key, and cluster version 7.",
+             For a hook of your own, it needs the setting rollout, and write permission for the hook's first key.",
         )
         .args([
             args::required("hook", "SERVICE", "Name of a service of the site, or of a hook."),
@@ -127,7 +128,7 @@ async fn wait(
         api: Some(group.api),
         hook: Some(group.hook.clone()),
     };
-    let hooks = AwaitedHooks::new(selection, &overview);
+    let hooks = AwaitedHooks::new(selection);
     let display = StepDisplay {
         session,
         api: group.api,

@@ -64,10 +64,9 @@ impl RolloutSelection {
         }
     }
 
-    /// Returns whether the selection also includes hooks without a `rollout` setting. The cluster
-    /// lists such hooks only if it has a coordinator, which needs cluster version 6.
-    pub(super) fn has_all_hooks(&self, overview: &Overview) -> bool {
-        overview.has_coordinator && !matches!(self, Self::Named { hook: Some(_), .. })
+    /// Returns whether the selection also includes hooks without a `rollout` setting.
+    pub(super) fn has_all_hooks(&self) -> bool {
+        !matches!(self, Self::Named { hook: Some(_), .. })
     }
 
     pub(super) fn is_named(&self) -> bool {
@@ -126,8 +125,7 @@ impl RolloutSelection {
         overview
             .rollouts
             .retain(|rollout| api.is_none_or(|api| api == rollout.group.api));
-        let needs_rollout = self.is_named() || !overview.has_coordinator;
-        if !needs_rollout || !overview.rollouts.is_empty() {
+        if !self.is_named() || !overview.rollouts.is_empty() {
             return Ok(overview);
         }
 

@@ -22,8 +22,6 @@ pub(super) async fn run(session: &Session, overview: &Overview) -> Result<(), Ex
     }
     if parts.is_empty() {
         parts.push("No hook with rollout is registered\n".to_owned());
-    } else if !overview.has_shared_queue {
-        parts.push(format!("{}\n", explain::OLD_CLUSTER));
     }
 
     parts.push(join_lines(&list_fleet_notes(overview, &silent, None)));
@@ -63,9 +61,6 @@ pub(crate) async fn explain_host(session: &Session, overview: &Overview, name: &
                 notes.push(waiters.describe(&silent));
             }
         }
-        if participant.is_some_and(|host| host.lacks_rule) {
-            notes.extend(explain::describe_old_agents(rollout));
-        }
         lines.extend(
             notes
                 .iter()
@@ -77,7 +72,7 @@ pub(crate) async fn explain_host(session: &Session, overview: &Overview, name: &
     join_lines(&lines)
 }
 
-/// Returns notes on the hosts of a rollout that are faulty, are waiting, or need an upgrade. Adds a
+/// Returns notes on the hosts of a rollout that are faulty or waiting. Adds a
 /// note if the hook files differ between hosts.
 pub(super) fn list_notes(rollout: &ListedRollout, silent: &SilentHosts) -> Vec<String> {
     let mut notes = Vec::from_iter(list_host_faults(rollout).iter().map(HostFault::describe));
@@ -87,7 +82,6 @@ pub(super) fn list_notes(rollout: &ListedRollout, silent: &SilentHosts) -> Vec<S
 
     notes.extend(describe_absent_followers(rollout));
     notes.extend(explain::describe_files(rollout));
-    notes.extend(explain::describe_old_agents(rollout));
     notes
 }
 

@@ -54,7 +54,7 @@ pub(super) async fn describe_suspects(session: &Session, suspects: &[Suspect]) -
     lines
 }
 
-/// Describes the changes that may have caused a halt. Below cluster version 6, the halt does not
+/// Describes the changes that may have caused a halt. If the halt does not
 /// list them, so this searches the history.
 pub(super) async fn describe_origin(
     session: &Session,

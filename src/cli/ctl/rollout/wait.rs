@@ -33,7 +33,7 @@ pub(super) async fn run(
     check_keyspace(session, &selection, &overview).await?;
     warn_of_unfollowed(session, &selection, &overview).await;
 
-    let hooks = AwaitedHooks::new(selection, &overview);
+    let hooks = AwaitedHooks::new(selection);
     let live = open_live_lines(session);
     let report = Box::pin(await_keys(session, &hooks, overview, deadline)).await?;
     drop(live);

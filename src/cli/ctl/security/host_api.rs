@@ -28,14 +28,7 @@ pub(crate) async fn list_if_allowed(session: &Session) -> Result<Option<HostList
 
 /// Fetches the secrets of all members, by the ids of their CAs.
 pub(crate) async fn list_secrets(session: &Session) -> Result<SecretList, Exit> {
-    let answer = session.fetch("/v2/secrets").await?;
-    if answer.status == 404 {
-        return Err(Exit::refused(format!(
-            "{}: replacing the secret needs release 0.6.0 and cluster version 8: upgrade all members, then run etcdctl cluster-version raise",
-            answer.member
-        )));
-    }
-    auth::parse(&expect(answer)?)
+    auth::parse(&send(session, Method::GET, "secrets", None).await?)
 }
 
 /// Fetches whether access control is enabled.
@@ -63,7 +56,7 @@ pub(super) fn expect(answer: Answer) -> Result<Answer, Exit> {
     let verdict: Verdict = serde_json::from_slice(&answer.body).unwrap_or_default();
     if answer.status == 404 && verdict.message.is_none() {
         return Err(Exit::refused(format!(
-            "{}: the release of this member has no records of hosts, or lacks this command: upgrade it, or ask another member",
+            "{} lacks this command: it is not oxetcd, or its release is too old",
             answer.member
         )));
     }
@@ -76,6 +69,6 @@ pub(super) fn expect(answer: Answer) -> Result<Answer, Exit> {
 /// Returns the error for a feature that the member lacks.
 pub(super) fn outdated(feature: &str) -> Exit {
     Exit::refused(format!(
-        "{feature} needs a member of 0.3.0 or later: upgrade this one, or ask another"
+        "{feature} is missing from the member's response: its release is too old, so upgrade it"
     ))
 }

@@ -145,7 +145,7 @@ pub(super) async fn change(
 }
 
 /// Warns of each range that still gives keys of a revoked path. With managed TLS, revokes the range of the path itself,
-/// which a member of release 0.2.0 keeps.
+/// if the role still has it.
 pub(super) async fn complete_revocation(
     session: &Session,
     role: &str,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use oxetcd_base::access::site_layout as layout;
-use oxetcd_fleet::compat::{add_health_result, read_cause};
+use oxetcd_fleet::migrate::read_cause;
 use oxetcd_fleet::rollout::{HookResult, HookStage};
 use oxetcd_site::plan::Plan;
 use oxetcd_site::{Compiled, HostFailure};
@@ -83,7 +83,7 @@ pub(super) async fn locate(
         let cause = cause.unwrap_or_else(|| read_cause(&step.unwrap_or_default(), reason));
         let failure = HostFailure {
             host: &result.host,
-            cause: add_health_result(cause, &output),
+            cause,
             reason,
             output: &output,
             diffs: &diffs,

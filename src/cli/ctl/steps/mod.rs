@@ -108,7 +108,7 @@ impl StepDisplay<'_> {
     }
 
     /// Returns the selected hooks, of which there are none during an outage. Returns `None` if the
-    /// member lacks the endpoint, as before 0.6.0.
+    /// member lacks the endpoint.
     async fn fetch(&self) -> Option<Vec<ListedActivity>> {
         let request = Request::page(ACTIVITY_PATH);
         let Ok(Ok(response)) = timeout(POLL_TIMEOUT, self.session.client.send(&request)).await

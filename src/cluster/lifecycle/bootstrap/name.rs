@@ -124,10 +124,6 @@ fn find_delay(store: &Store, name: &str) -> Option<&'static str> {
     let mut holders = (notes.into_iter().flatten()).filter_map(|one| Note::parse(&one.node.value?));
     if holders.any(|note| note.name == name) || records.find_drain(name, Cause::Reboot).is_some() {
         Some("it holds the reboot lock; restart etcd once that is released")
-    } else if !store.has_shared_queue() && records.has_host(name) {
-        Some(
-            "its rollouts and drains follow it only from cluster version 5 on; see etcdctl cluster-version",
-        )
     } else {
         None
     }

@@ -65,9 +65,7 @@ impl Administration {
     pub(super) async fn release_removed_host(&self, host: String) {
         let records = self.handle.applied().store.records().clone();
         let own = records.own(&host);
-        let is_silent = records
-            .table()
-            .is_some_and(|table| table.state().is_silent(&host));
+        let is_silent = records.state().is_silent(&host);
         if !is_silent || !own.turns.is_empty() || !own.drains.is_empty() {
             return;
         }

@@ -38,7 +38,7 @@ const FIRST_PAGE_WAIT = 1000;
 const SECTIONS = ['services', 'changes', 'keys', 'hosts'];
 
 const STATES = {
-  live: 'Live', interrupted: 'Reconnecting', denied: 'No access', off: 'v3 is off',
+  live: 'Live', interrupted: 'Reconnecting', denied: 'No access',
 };
 
 /** Whether the URL names a place in the v3 keyspace. */
@@ -131,7 +131,7 @@ function allowEditing(isAllowed) {
 /** Show who uses the page, and whether it can change keys. */
 function showAccount(status) {
   const { accessControl, user, certificate } = status;
-  const edit = isV3() ? status.v3.edit || !status.v3.enabled : status.edit;
+  const edit = isV3() ? status.v3.edit : status.edit;
   const holder = certificate && `${certificate.name} (certificate, role ${certificate.role})`;
   const unnamed = status.isRoot ? 'root' : 'Guest';
   const name = user ?? holder ?? (accessControl ? unnamed : null);

@@ -24,7 +24,7 @@ pub(super) async fn handle(
     source: &Source,
     request: &mut Request<Incoming>,
 ) -> Reply {
-    // Only a worker of an earlier release forwards these paths.
+    // These paths are about this host, so a forwarded request has no claim to them.
     if is_via_proxy(request.headers()) {
         return reply::not_found();
     }

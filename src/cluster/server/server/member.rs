@@ -212,7 +212,6 @@ impl Member {
         );
         let serving = run_service_tasks(
             service.clone(),
-            reports,
             managed.clone(),
             config.etcd3.auto_compaction,
         );
@@ -457,7 +456,6 @@ async fn migrate_data(
 /// Runs the background tasks of the service, which rely on migrated data.
 async fn run_service_tasks(
     service: Arc<Service>,
-    reports: Arc<Reports>,
     managed: Option<ManagedTls>,
     auto_compaction: Option<AutoCompaction>,
 ) {
@@ -466,7 +464,6 @@ async fn run_service_tasks(
     tasks.spawn(service.clone().follow_dropped_secrets());
     tasks.spawn(service.clone().record_secrets());
     tasks.spawn(service.clone().keep_evicting());
-    tasks.spawn(service.clone().follow_returns(reports));
     tasks.spawn(service.clone().run_coordinator());
     tasks.spawn(service.clone().serve_turn_watches());
     tasks.spawn(service.clone().relay_check_ins());

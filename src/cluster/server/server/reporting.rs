@@ -5,12 +5,11 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::Full;
-use hyper::header::{HeaderMap, HeaderValue};
+use hyper::header::HeaderValue;
 use hyper::{Method, Request, Response, Uri};
 use jiff::Timestamp;
 use tokio::sync::watch;
@@ -22,8 +21,7 @@ use oxetcd_base::cluster::{Address, Member, peer_address};
 use oxetcd_fleet::report::instance::Instance;
 use oxetcd_fleet::report::own::{DigestedReport, Reporter, summarize};
 use oxetcd_fleet::report::{
-    self, FLEET_PATH, HEARTBEAT_HEADER, Heartbeat, ITEMS_BYTES_MAX, Items, KNOWN,
-    LEGACY_ITEMS_BYTES_MAX, LIMIT_HEADER, Report, Role, WANTED, to_json,
+    self, FLEET_PATH, HEARTBEAT_HEADER, Heartbeat, Items, KNOWN, Report, Role, WANTED, to_json,
 };
 use oxetcd_lifecycle::membership::enrolment::Verdict;
 use oxetcd_lifecycle::membership::reports::watch_own_report;
@@ -119,8 +117,6 @@ pub(super) struct WorkerReports {
     /// The address of the last polled member, and its reply in `HEARTBEAT_HEADER`. The reply says
     /// whether the member needs this worker's full report.
     polled: watch::Sender<Option<(Address, Option<HeaderValue>)>>,
-    /// The size limit of the last polled member for the items of a report.
-    bytes_max: AtomicUsize,
     /// The member that has last asked this worker to be its witness, and the number of that round.
     pub(super) witness_request: watch::Sender<Option<(Address, u64)>>,
 }
@@ -131,7 +127,6 @@ impl WorkerReports {
         Arc::new(Self {
             reporter,
             polled,
-            bytes_max: AtomicUsize::new(ITEMS_BYTES_MAX),
             witness_request: watch::Sender::new(None),
         })
     }
@@ -147,14 +142,12 @@ impl WorkerReports {
     }
 
     fn report(&self) -> DigestedReport {
-        report_within(&self.reporter, self.bytes_max.load(Ordering::Relaxed))
+        self.reporter.report_with_digest()
     }
 
     /// Stores the polled member's address and its response to the heartbeat, for `run` to act on.
     pub(super) fn record(&self, member: &Address, response: &Response<Bytes>) {
         let result = response.headers().get(HEARTBEAT_HEADER).cloned();
-        self.bytes_max
-            .store(read_limit(response.headers()), Ordering::Relaxed);
         self.polled.send_replace(Some((member.clone(), result)));
     }
 
@@ -176,7 +169,6 @@ impl WorkerReports {
             };
 
             // If `member` ignored this worker's heartbeat, send the heartbeat to another member.
-            // During an upgrade, `member` may run a release that does not support status reports.
             if result.is_none() {
                 let mut others = upstream.route.borrow().members.clone();
                 others.retain(|other| *other != member);
@@ -250,12 +242,11 @@ pub(super) async fn report_as_standby(
         if let Some(address) = &address
             && let Ok(response) = http::request(&tls, address, heartbeat, INTERVAL).await
         {
-            // A member before 0.5.0 refuses the heartbeat, and so gets the report each time.
             let result = response.headers.get(HEARTBEAT_HEADER);
             if result.is_some_and(|result| result == KNOWN) {
                 log_refusal(&mut refusals, None);
             } else {
-                let put = make_put(&report_within(&reporter, read_limit(&response.headers)).report);
+                let put = make_put(&reporter.report_with_digest().report);
                 if let Ok(response) = http::request(&tls, address, put, INTERVAL).await {
                     log_refusal(&mut refusals, read_refusal(&response.body).as_deref());
                 }
@@ -265,27 +256,6 @@ pub(super) async fn report_as_standby(
         sleep(REPORT_PAUSE).await;
         let _ = timeout(INTERVAL.saturating_sub(REPORT_PAUSE), changes.changed()).await;
     }
-}
-
-/// Returns this host's report for a member that accepts items of up to `bytes_max`.
-fn report_within(reporter: &Reporter, bytes_max: usize) -> DigestedReport {
-    if bytes_max >= ITEMS_BYTES_MAX {
-        return reporter.report_with_digest();
-    }
-
-    let mut smaller = reporter.report();
-    smaller.items.shrink_to(bytes_max);
-    DigestedReport {
-        digest: report::digest(&to_json(&smaller)),
-        report: Arc::new(smaller),
-    }
-}
-
-fn read_limit(headers: &HeaderMap) -> usize {
-    let stated = headers
-        .get(LIMIT_HEADER)
-        .and_then(|limit| limit.to_str().ok()?.parse().ok());
-    stated.unwrap_or(LEGACY_ITEMS_BYTES_MAX)
 }
 
 fn make_heartbeat(

@@ -1,17 +1,12 @@
 //! Administrative operations. They require [`Need::ChangeCluster`](oxetcd_base::access::Need), which the request handler checks
 //! when it authenticates the caller.
 
-use oxetcd_base::access::{Change, Principal, Refusal};
-use oxetcd_base::cluster::{ClusterVersion, MemberId};
+use oxetcd_base::access::{Change, Refusal};
+use oxetcd_base::cluster::MemberId;
 use oxetcd_replication::consensus::{Backup, Refused};
-use oxetcd_store::mvcc::Operation;
 use oxetcd_store::{Alarm, AlarmChange, Command};
 
-use super::v3::V3Error;
 use super::{Service, ServiceError, guests, unix_time};
-
-const NAME_NEEDS_VERSION: &str = "not a valid name below cluster version 5: use 1 to 128 characters, without slashes and colons; \
-                                  or upgrade all members, and run etcdctl cluster-version raise";
 
 /// The number of hosts that the refusal to remove their role names.
 const NAMED_HOSTS_MAX: usize = 10;
@@ -99,48 +94,14 @@ impl Service {
 
         // Try the change on a copy of the store first, to get a typed error. Once the change is
         // submitted through Raft, a failure comes back only as text.
-        let created = match store.clone().change_rules_and_ranges(&change) {
-            Err(Refusal::InvalidName(name)) if !name.is_empty() => {
-                Err(Refusal::Invalid(NAME_NEEDS_VERSION))
-            }
-            tried => tried,
-        }
-        .map_err(ServiceError::Access)?;
+        let created = store
+            .clone()
+            .change_rules_and_ranges(&change)
+            .map_err(ServiceError::Access)?;
 
-        if store.version() >= ClusterVersion::V5 || !store.access().has_paths_of(&change) {
-            let command = Command::ChangeAccess(change.clone());
-            self.handle.write_v2(command).await?.result?;
-        }
-        if store.version() < ClusterVersion::V5 {
-            self.change_ranges(&change).await?;
-        }
+        let command = Command::ChangeAccess(change);
+        self.handle.write_v2(command).await?.result?;
         Ok(created)
-    }
-
-    /// Updates a role's v3 key ranges to match a change of the role's v2 path permissions. This is
-    /// needed below cluster version 5, where the store does not update both in one command.
-    ///
-    /// Each range is committed separately. After a partial failure, repeating the request completes
-    /// the update.
-    async fn change_ranges(&self, change: &Change) -> Result<(), ServiceError> {
-        let found = self.applied().store.find_range_changes(change);
-        let (role, ranges) = found.unwrap_or_default();
-        for (range, permission) in ranges {
-            let role = role.to_owned();
-            let operation = Operation::SetPermission {
-                role,
-                range,
-                permission,
-            };
-            let submitted = self.submit(&Principal::Root, &operation).await;
-            submitted.map_err(|error| match error {
-                V3Error::Unavailable(refused) => refused.into(),
-                V3Error::Store(_) | V3Error::LoginEnded(_) | V3Error::NeedsAuthor => ServiceError::Access(Refusal::Invalid(
-                    "the paths were changed, but not their v3 keys, because the role changed meanwhile: repeat the request",
-                )),
-            })?;
-        }
-        Ok(())
     }
 
     /// Ends alarms. A member raises its alarm again if the cause remains.

@@ -63,10 +63,7 @@ impl Service {
                 cas: tls.cas().iter().map(P256Key::id).collect(),
             },
             replaces: None,
-            // Omit `terms` below cluster version 5, which does not support them. If an expiry was
-            // requested, send them anyway, so that the request fails instead of enrolling a client
-            // that never expires.
-            terms: (self.has_key_details() || expiry.is_some()).then_some(Terms {
+            terms: Some(Terms {
                 time,
                 expiry,
                 public_key,
@@ -133,7 +130,7 @@ impl Service {
         // CAs that the renewal added.
         let is_recorded =
             host.details.public_key.is_some() && endorsers.is_disjoint(&host.details.undelivered);
-        if !is_recorded && self.has_key_details() {
+        if !is_recorded {
             self.admit_update(Some(key))?;
             self.change_hosts(&HostChange::RecordCertificate(key, public_key, endorsers))
                 .await?;

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use oxetcd_base::access::{Need, Principal};
 use oxetcd_fleet::report::PrimaryFacts;
@@ -15,23 +15,17 @@ use oxetcd_lifecycle::membership::reports::Reports;
 
 use super::Service;
 use super::records::{RecordError, to_origin};
-use super::returns::list_services;
 use super::rollout_rights::to_trust;
 
-/// How long a drain request waits for the host's latest report, to learn which services the host
-/// runs. On a timeout the drain proceeds, and the leader adds the services later.
-const GATHER_TIMEOUT: Duration = Duration::from_millis(200);
-
 /// The maximum time that `DrainMode::Wait` waits for a drain to be granted. Keep it well below the
-/// 30 s request timeout of older clients.
+/// 30 s request timeout of clients.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The action to take if an operator's drain cannot be granted yet.
 ///
-/// The mode is sent as the query parameter `mode`, because members of earlier releases reject
-/// unknown fields in the request body ([`DrainCommand`]).
+/// The mode is sent as the query parameter `mode`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DrainMode {
     /// The member waits briefly, and responds with an error if the drain is still blocked. This is
@@ -75,18 +69,16 @@ impl Service {
             None
         };
         let Some(queue) = reboot_queue else {
-            let reports = to_trust(&store, caller).is_trusted().then_some(reports);
-            return self.drain(host, command, mode, reports).await;
+            let is_trusted = to_trust(&store, caller).is_trusted();
+            return self.drain(host, command, mode, is_trusted).await;
         };
 
-        let mut services = self.list_reported_services(reports, &host, false);
-        services.extend_from_slice(&queue.services);
         let change = Change::Reboot(RebootRequest {
             host: host.clone(),
             reason: command.reason,
             seen: command.seen.unwrap_or_else(|| self.records_revision()),
             is_overdue: queue.is_overdue,
-            origin: to_origin(&store, caller, &services),
+            origin: to_origin(&store, caller, &queue.services),
         });
         let mut response = self.change_records(&change).await?;
         self.add_queue_status(&mut response, &host, None, false);
@@ -95,14 +87,14 @@ impl Service {
 
     /// Begins or ends a drain of `host`.
     ///
-    /// If `reports` is given, the drain records which services the host runs, so that they count as
-    /// down when another host asks for its turn in a rollout.
+    /// Only with `is_trusted` does the drain of a reboot make the host's services count as down
+    /// when another host asks for its turn in a rollout.
     pub(crate) async fn drain(
         &self,
         host: String,
         command: DrainCommand,
         mode: DrainMode,
-        reports: Option<&Reports>,
+        is_trusted: bool,
     ) -> Result<Response, RecordError> {
         let started = Instant::now();
 
@@ -118,7 +110,7 @@ impl Service {
         }
 
         loop {
-            let response = self.try_drain(&host, &command, mode, reports).await?;
+            let response = self.try_drain(&host, &command, mode, is_trusted).await?;
             let Verdict::Wait(obstacle) = &response.verdict else {
                 return Ok(response);
             };
@@ -140,7 +132,7 @@ impl Service {
             if started.elapsed() >= WAIT_MAX || is_stuck {
                 return Err(RecordError::Conflict(format!(
                     "{host} is not drained: {reason}; try again later, or drain it anyway with \
-                     etcdctl host drain --force of release 0.4.0 or later, or with ?mode=force"
+                     etcdctl host drain --force, or with ?mode=force"
                 )));
             }
 
@@ -153,28 +145,20 @@ impl Service {
         host: &str,
         command: &DrainCommand,
         mode: DrainMode,
-        reports: Option<&Reports>,
+        is_trusted: bool,
     ) -> Result<Response, RecordError> {
-        let is_operator = command.cause == Cause::Operator;
-        let has_coordinator = self.applied().store.has_coordinator();
-        let reports = match reports {
-            Some(reports) if self.applied().store.has_shared_queue() => Some(reports),
-            _ => None,
-        };
         let seen = || command.seen.unwrap_or_else(|| self.records_revision());
 
-        if is_operator && let Some(reason) = &command.reason {
-            if has_coordinator && mode == DrainMode::Force {
-                let request = FleetRequest::ForcedDrain {
-                    host: host.to_owned(),
-                    reason: reason.clone(),
-                    seen: seen(),
-                };
-                return Ok(self.coordinate(&request).await?.response);
-            }
-            if !has_coordinator && let Some(reports) = reports {
-                let _ = timeout(GATHER_TIMEOUT, reports.gather()).await;
-            }
+        if command.cause == Cause::Operator
+            && mode == DrainMode::Force
+            && let Some(reason) = &command.reason
+        {
+            let request = FleetRequest::ForcedDrain {
+                host: host.to_owned(),
+                reason: reason.clone(),
+                seen: seen(),
+            };
+            return Ok(self.coordinate(&request).await?.response);
         }
 
         let change = Change::Drain {
@@ -182,27 +166,9 @@ impl Service {
             cause: command.cause,
             reason: command.reason.clone(),
             seen: seen(),
-            services: reports
-                .map(|reports| self.list_reported_services(reports, host, is_operator)),
+            // The coordinator reads the services from the host's report.
+            services: is_trusted.then(Vec::new),
         };
         self.change_records(&change).await
-    }
-
-    /// Lists the services that `host` last reported, to be included in a drain, reboot or rollout
-    /// request. Services whose announcer is not running are listed only if `with_stopped` is set.
-    ///
-    /// The list is empty if the cluster has a rollout coordinator (from cluster version 6 on).
-    pub(super) fn list_reported_services(
-        &self,
-        reports: &Reports,
-        host: &str,
-        with_stopped: bool,
-    ) -> Vec<String> {
-        // The coordinator needs no list. It reads the host's report and checks the host's
-        // permissions itself.
-        if self.applied().store.has_coordinator() {
-            return Vec::new();
-        }
-        list_services(reports, host, with_stopped)
     }
 }

@@ -53,7 +53,7 @@ impl Service {
                 seen: None,
                 queue: None,
             };
-            self.drain(name.to_owned(), end, DrainMode::Wait, None)
+            self.drain(name.to_owned(), end, DrainMode::Wait, false)
                 .await?;
         }
         Ok(())
@@ -103,12 +103,11 @@ impl Service {
             for (host, _) in hooks {
                 if is_revoked(&store, host) {
                     // Remove this host's leftover rollout records. A revocation leaves records
-                    // behind if it was interrupted, raced with the host's last request, or was made
-                    // by oxetcd 0.2.0.
+                    // behind if it was interrupted, or raced with the host's last request.
                     revoked.insert(host.clone());
                 } else if is_bystander(&store, host) {
-                    // Remove this client from the rollout. Clients take no turns, but oxetcd 0.2.0
-                    // let them register.
+                    // Remove this client from the rollout. Clients take no turns, but stored records
+                    // may predate the enrolment, or that rule.
                     changes.push(Change::Step {
                         group: group.clone(),
                         host: host.clone(),

@@ -38,9 +38,6 @@ const ATTEMPTS_MAX: usize = 3;
 /// `etcdctl apply`.
 static SEARCHES: Semaphore = Semaphore::const_new(2);
 
-/// The permit for an apply whose `after` only this member checks, below cluster version 7.
-static CONDITIONAL_APPLY: Semaphore = Semaphore::const_new(1);
-
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HistoryFailure {
     #[error(transparent)]
@@ -64,7 +61,6 @@ impl Service {
         query: HistoryQuery,
         hides_v2: bool,
     ) -> Result<HistoryPage, HistoryFailure> {
-        self.applied().store.check_audit_log()?;
         self.search(move |store| {
             let page = store.read_history(&caller, &query, hides_v2);
             Ok(add_exceptions(store, page))
@@ -105,8 +101,7 @@ impl Service {
 
         self.search(move |store| {
             let invalid = |reason: &str| ChangeRefusal::Invalid(reason.to_owned());
-            let table = store.records().table();
-            let table = table.ok_or_else(|| invalid("the queue needs cluster version 6"))?;
+            let state = store.records().state();
             let first = query.keys.first().cloned();
             let first = first.ok_or_else(|| invalid("the query needs at least one key"))?;
 
@@ -118,14 +113,14 @@ impl Service {
             }
 
             let hook_reports = observe_hooks(store, &reports);
-            let fleet = FleetHooks::new(table.state(), &hook_reports);
+            let fleet = FleetHooks::new(state, &hook_reports);
             let list_announced = |directory: &str| store.list_announced(directory);
-            let turns = Queue::new(table.state(), &list_announced);
+            let turns = Queue::new(state, &list_announced);
             Ok(ChangeQueue {
                 ahead: fleet.list_open_changes(store, &turns, &query),
                 earlier_jobs,
                 last_change: Some(store.last_key_change_id()),
-                is_exclusive: store.has_exclusive_applies(),
+                is_exclusive: true,
             })
         })
         .await
@@ -190,32 +185,19 @@ impl Service {
         // only if its idempotency key, caller and operation all match.
         command.token = hash::wide(&encode_history_command(&command));
 
-        // Older members cannot decode `after`. Leave it out of the entry, and rely on the check
-        // before the proposal. The permit keeps two jobs at this member from both passing that check.
-        let mut proposed = command.clone();
-        let is_exclusive = self.applied().store.has_exclusive_applies();
-        let _permit = if !is_exclusive
-            && let HistoryOperation::Apply(request) = &mut proposed.order
-            && request.after.take().is_some()
-        {
-            Some(CONDITIONAL_APPLY.acquire().await)
-        } else {
-            None
-        };
-        let commands = Arc::new((command, proposed));
+        let command = Arc::new(command);
 
         for attempt in 0..=ATTEMPTS_MAX {
-            let commands = Arc::clone(&commands);
+            let command = Arc::clone(&command);
             let trial = self.search(move |store| {
                 // Look for a stored result first, in case an earlier attempt has already succeeded.
-                let (command, proposed) = &*commands;
                 if let Some(result) = store.find_order_result(command.token) {
                     return Ok(ControlFlow::Break(result));
                 }
 
                 // Validate before proposing, to keep a refused command out of the Raft log.
-                store.check_order(command)?;
-                Ok(ControlFlow::Continue(store.encode_order(proposed)))
+                store.check_order(&command)?;
+                Ok(ControlFlow::Continue(store.encode_order(&command)))
             });
 
             match trial.await? {

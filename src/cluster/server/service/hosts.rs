@@ -14,7 +14,6 @@ use oxetcd_base::access::hosts::{
     Enrolment, HostChange, HostIdentity, HostRefusal, Hosts, KeyId, Terms, TokenValidity, UsedToken,
 };
 use oxetcd_base::access::{Principal, ROOT};
-use oxetcd_base::cluster::ClusterVersion;
 use oxetcd_base::cluster::join_token::{Claims, InvalidToken, JoinToken, P256Key, ShortId};
 use oxetcd_base::util::mutex::lock;
 use oxetcd_base::util::tick::wait_for_tick;
@@ -133,10 +132,6 @@ pub(crate) enum HostError {
         "{0} was revoked, but could enrol again with its join token: first run etcdctl token revoke {1}, or allow that with etcdctl host forget --force"
     )]
     ValidToken(String, ShortId),
-    #[error(
-        "{0} was revoked, and only cluster version 5 refuses its key once it is forgotten: run etcdctl cluster-version raise first, or use another name; if the key was not copied, use etcdctl host forget --force"
-    )]
-    RevocationNotKept(String),
     #[error(
         "the name {0} is in use; it passes to this host once the leader has heard nothing from the other for {seconds} s",
         seconds = SILENCE.as_secs()
@@ -446,7 +441,7 @@ impl Service {
             expiry,
         } = claims;
         let is_known = self.hosts().find_record(key)?.1.tokens().contains(&id);
-        if is_known || !self.has_key_details() {
+        if is_known {
             return Ok(());
         }
 
@@ -535,7 +530,7 @@ impl Service {
                 cas: cas.clone(),
             },
             replaces,
-            terms: self.has_key_details().then(|| Terms {
+            terms: Some(Terms {
                 time: unix_time(),
                 token: Some(validity),
                 ..Terms::default()
@@ -569,9 +564,6 @@ impl Service {
         let Some(host) = hosts.get(name).filter(|host| host.is_revoked) else {
             return Ok(());
         };
-        if !self.has_key_details() {
-            return Err(HostError::RevocationNotKept(name.to_owned()));
-        }
 
         for id in host.tokens() {
             if let TokenState::Valid | TokenState::Unknown = self.rate_token(&hosts, id) {
@@ -595,12 +587,6 @@ impl Service {
         }
     }
 
-    /// Returns whether the cluster version supports timestamps, expiry and permanent revocation for
-    /// the TLS keys of enrolled hosts and clients.
-    pub(super) fn has_key_details(&self) -> bool {
-        self.applied().store.version() >= ClusterVersion::V5
-    }
-
     /// Validates a change of the enrolled hosts against the local store, and then commits it
     /// through Raft.
     pub(crate) async fn change_hosts(&self, change: &HostChange) -> Result<(), HostError> {
@@ -608,10 +594,8 @@ impl Service {
         self.commit(change).await
     }
 
-    /// Dry-runs `change` on a clone of the store. Doing so before the commit has two purposes:
-    ///
-    /// - The caller gets a refusal as a typed `HostRefusal`.
-    /// - A command that the cluster version does not support never enters the Raft log.
+    /// Dry-runs `change` on a clone of the store, so that the caller gets a refusal as a typed
+    /// `HostRefusal`.
     fn try_change(&self, change: &HostChange) -> Result<(), HostRefusal> {
         let mut trial = self.applied().store.clone();
         trial.change_hosts(change)

@@ -104,7 +104,7 @@ impl Service {
 
             let now = unix_time();
             let uses = registrar.uses.collect_unrecorded(&self.hosts(), now);
-            if !uses.is_empty() && self.has_key_details() {
+            if !uses.is_empty() {
                 // Ignore a failure, because the next iteration retries all usage times that are
                 // still unrecorded.
                 let _ = self.change_hosts(&HostChange::RecordUse(uses)).await;

@@ -22,10 +22,9 @@
 //! - `bystanders`: rollout requests from enrolled clients, whose hooks take no turns.
 //! - `reboot_lock`: listing and removal of the reboot lock's holders.
 //! - `drains`: the requests that begin and end drains.
-//! - `coordination`: the leader's rollout and drain decisions, from cluster version 6 on.
+//! - `coordination`: the leader's rollout and drain decisions.
 //! - `rollout_rights`: who may see a rollout.
 //! - `turn_watch`: long polls from hosts that wait for their turn.
-//! - `returns`: detection of hosts that are back in service after a drain or reboot.
 //! - `observations`: host reports, converted to input for the coordinator.
 //! - `followers`: waiting until hooks have applied a change to a service's announcement.
 //! - `output`, `activity`: the output of failed steps, and the running steps. `output_rights` says who may read them.
@@ -61,7 +60,6 @@ mod record_error;
 pub(crate) mod records;
 mod renewals;
 mod replacement;
-mod returns;
 mod rights;
 mod rollout_rights;
 mod secret_marks;

@@ -28,7 +28,7 @@ pub(crate) struct OwnHost {
     pub(crate) name: String,
     /// The daemon process that sent the request. It tells apart hosts cloned from one disk.
     ///
-    /// `None` if the sender is a client, runs oxetcd 0.2.0, or is a member. Cloned members are
+    /// `None` if the sender is a client or a member. Cloned members are
     /// detected by `Core::is_copy` instead.
     pub(crate) instance: Option<Instance>,
 }
@@ -189,8 +189,7 @@ fn comes_from_turn(request: &Request) -> bool {
 fn predates_turn(store: &Store, group: &Group, name: &str, uptime: Duration) -> bool {
     // Read the turn's start time from the store, because host reports are lost if all members
     // restart.
-    let table = store.records().table();
-    let Some(participant) = table.and_then(|table| table.state().participant(name, group)) else {
+    let Some(participant) = store.records().state().participant(name, group) else {
         return false;
     };
 

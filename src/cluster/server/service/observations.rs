@@ -204,7 +204,7 @@ fn observe_services(store: &Store, sender: &Principal, items: &[Item]) -> Vec<Ob
         let permits = |api| may_announce(store, sender, api, item.key_or_name());
         match item.api {
             Some(api) => permits(api),
-            // Try both keyspaces, because a 0.2.0 announcer does not report which it uses.
+            // Try both keyspaces, because the item does not say which it uses.
             None => permits(Api::V2) || permits(Api::V3),
         }
     };

@@ -11,9 +11,7 @@ use oxetcd_fleet::rollout::Overview;
 use oxetcd_fleet::rollout::order::{Clearance, OrderQuery, OrderedHook};
 use oxetcd_lifecycle::membership::reports::Reports;
 use oxetcd_replication::consensus::Refused;
-use oxetcd_rollout::coordinator::{
-    Departure, FleetHooks, OrderRequest, Queue, Survey, restrict_query,
-};
+use oxetcd_rollout::coordinator::{Departure, FleetHooks, OrderRequest, Queue, Survey};
 use oxetcd_store::Store;
 
 use super::observations::observe_hooks;
@@ -32,7 +30,7 @@ impl Service {
         caller: &Principal,
         reports: &Arc<Reports>,
         host: String,
-        mut query: OrderQuery,
+        query: OrderQuery,
     ) -> Result<Clearance, RecordError> {
         // Most hooks need only this test.
         let may_yield_to_backend = query.can_return_turn && !query.order.backends.is_empty();
@@ -57,8 +55,6 @@ impl Service {
         if lacks_rights && !is_retiring_host {
             return Err(RecordError::Denied);
         }
-
-        restrict_query(&mut query, store.version());
 
         let permit = DECISIONS.acquire().await;
         let reports = Arc::clone(reports);
@@ -150,16 +146,16 @@ fn decide(
     host: &str,
     query: &OrderQuery,
 ) -> Result<Clearance, RecordError> {
-    let table = store.records().table().ok_or(RecordError::NoCoordinator)?;
+    let state = store.records().state();
     let hook_reports = observe_hooks(store, reports);
     let list_announced = |directory: &str| store.list_announced(directory);
-    let turns = Queue::new(table.state(), &list_announced);
+    let turns = Queue::new(state, &list_announced);
 
     if let Some(retirement) = &query.retirement
         && let Some(site) = find_leaving_site(store, query)
     {
         let departure = Departure {
-            fleet: FleetHooks::new(table.state(), &hook_reports),
+            fleet: FleetHooks::new(state, &hook_reports),
             history: store,
             site,
             service: &query.hook,
@@ -204,7 +200,7 @@ fn decide(
     });
 
     let request = OrderRequest {
-        fleet: FleetHooks::new(table.state(), &hook_reports),
+        fleet: FleetHooks::new(state, &hook_reports),
         history: store,
         host,
         query,

@@ -7,6 +7,7 @@ use oxetcd_base::access::ranges::Permission;
 use oxetcd_base::api::Api;
 use oxetcd_fleet::history::HistoryPage;
 use oxetcd_fleet::hook_keys::to_hook_name;
+use oxetcd_fleet::release::{describe_old_host, is_too_old};
 use oxetcd_fleet::report::Leftover;
 use oxetcd_fleet::rollout::history::{ChangeHistory, KeyChange};
 use oxetcd_fleet::rollout::state::FleetState;
@@ -27,10 +28,6 @@ use super::rollout_rights::{
     identify_sender, mask_instances, may_follow, may_read_drains, may_use_key,
 };
 
-/// The first oxetcd release, as (major, minor), in which hosts report the progress of their state
-/// hooks.
-const FIRST_VERSION_WITH_PROGRESS: [u32; 2] = [0, 4];
-
 /// The data needed to tell a client how far hooks have got in applying their keys.
 struct Survey<'a> {
     store: &'a Store,
@@ -49,11 +46,7 @@ impl Service {
         query: &ProgressQuery,
     ) -> Result<ChangeProgress, RecordError> {
         let store = self.read_latest().await?;
-        let state = store
-            .records()
-            .table()
-            .ok_or(RecordError::NoCoordinator)?
-            .state();
+        let state = store.records().state();
 
         let may_read_prefixes = query
             .prefixes
@@ -79,6 +72,7 @@ impl Service {
             Some(id) => survey.follow_change(&find_readable_change(&store, caller, id)?),
             None => survey.follow_prefixes(),
         };
+        name_old_hosts(&mut progress, reports);
         progress.lacks_reports = hook_reports.is_incomplete;
         progress.last_change = store.last_key_change_id();
         progress
@@ -110,12 +104,9 @@ impl Service {
         if !has_halt {
             return;
         }
-        let Some(table) = store.records().table() else {
-            return;
-        };
 
         let hook_reports = observe_hooks(&store, reports);
-        let fleet = FleetHooks::new(table.state(), &hook_reports);
+        let fleet = FleetHooks::new(store.records().state(), &hook_reports);
         for rollout in &mut overview.rollouts {
             if let Some(halt) = &mut rollout.halt {
                 halt.suspects = list_halt_suspects(fleet, &store, &rollout.group);
@@ -209,18 +200,13 @@ impl Survey<'_> {
     }
 
     /// Lists the selected hooks whose progress cannot be checked. These are the hooks without
-    /// `rollout` on hosts that run a release older than 0.4.0.
+    /// `rollout` of which a host that is too old reports no progress.
     fn list_unchecked(&self, is_selected: impl Fn(&KeyScope) -> bool) -> Vec<HookResult> {
         let mut unchecked = Vec::new();
 
         for heard in self.reports.list_heard() {
             let report = &heard.report;
-            let version = report
-                .version
-                .split('.')
-                .take(2)
-                .filter_map(|part| part.parse::<u32>().ok());
-            if version.ge(FIRST_VERSION_WITH_PROGRESS) {
+            if !is_too_old(&report.version) {
                 continue;
             }
 
@@ -236,22 +222,41 @@ impl Survey<'_> {
                     .hooks_of(&report.name)
                     .any(|(group, _)| group.hook == item.name);
 
-                if !is_registered && is_selected(&KeyScope::below(api, [key])) {
+                if item.progress.is_none()
+                    && !is_registered
+                    && is_selected(&KeyScope::below(api, [key]))
+                {
                     unchecked.push(HookResult {
                         host: report.name.clone(),
                         group: Group::new(api, key, &item.name),
                         stage: HookStage::Unchecked,
                         phase: None,
                         changed: None,
-                        reason: Some(format!(
-                            "it runs oxetcd {}, and last reported: {}",
-                            report.version, item.state
-                        )),
+                        reason: Some(format!("it last reported: {}", item.state)),
                     });
                 }
             }
         }
         unchecked
+    }
+}
+
+/// Adds the remedy to each result that is no success, if the release of its host is too old.
+fn name_old_hosts(progress: &mut ChangeProgress, reports: &Reports) {
+    for heard in reports.list_heard() {
+        let Some(remedy) = describe_old_host(&heard.report.version) else {
+            continue;
+        };
+
+        let lagging = progress.lagging.iter_mut().flatten();
+        for result in progress.hooks.iter_mut().chain(lagging) {
+            if result.host == heard.report.name && result.stage != HookStage::Applied {
+                result.reason = Some(match &result.reason {
+                    Some(reason) => format!("{reason}; the host {remedy}"),
+                    None => format!("the host {remedy}"),
+                });
+            }
+        }
     }
 }
 
@@ -264,8 +269,7 @@ pub(super) fn add_exceptions(store: &Store, mut page: HistoryPage) -> HistoryPag
 }
 
 pub(super) fn find_exceptions(store: &Store, id: u64) -> Vec<String> {
-    let table = store.records().table();
-    let record = table.and_then(|table| table.state().changes.get(&id));
+    let record = store.records().state().changes.get(&id);
     record.map_or_else(Vec::new, |record| list_exceptions(id, record))
 }
 

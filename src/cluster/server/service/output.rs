@@ -39,14 +39,8 @@ pub(super) fn divert_output(
         return;
     };
 
-    let text_of_older_agent = std::mem::take(&mut hook.output);
-    let mut output = match hook.step_output.take() {
-        Some(output) => output,
-        None if text_of_older_agent.is_empty() => return,
-        None => StepOutput {
-            text: text_of_older_agent,
-            ..StepOutput::default()
-        },
+    let Some(mut output) = hook.step_output.take() else {
+        return;
     };
 
     if let RolloutStep::Failed { view, .. } = &request.step {

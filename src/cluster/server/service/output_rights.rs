@@ -78,8 +78,7 @@ pub(super) fn to_group(name: &str, api: Api, keys: &[String]) -> Group {
     Group::new(api, keys.first().map_or("", String::as_str), name)
 }
 
-/// Masks the secrets of the site of `group`. A host knows only those of the service itself, and before
-/// 0.6.0 it masks none.
+/// Masks the secrets of the site of `group`. A host knows only those of the service itself.
 pub(super) fn mask_secrets(store: &Store, group: &Group, output: &str) -> String {
     match group.to_site() {
         Some(site) => store.collect_site_secrets(site).mask(output),

@@ -9,10 +9,6 @@ pub(crate) enum RecordError {
     Denied,
     #[error(transparent)]
     Refused(#[from] Refusal),
-    #[error(
-        "overrides, pauses and outcomes need cluster version 6: upgrade all members, then see etcdctl cluster-version"
-    )]
-    NoCoordinator,
     /// The coordinator has refused a malformed request.
     #[error("{0}")]
     Invalid(String),

@@ -10,14 +10,13 @@ use oxetcd_base::api::Api;
 use oxetcd_base::util::tick::wait_for_tick;
 use oxetcd_fleet::rollout::{
     Change, FleetRequest, Gap, Group, HookFacts, HostDrains, HostStep, Obstacle, Overview,
-    OwnRecords, QueuePlace, Refusal, Response, RestartRequest, RolloutQuery, RolloutStep,
-    StepOrigin, Verdict, View, to_service_keys,
+    OwnRecords, QueuePlace, Response, RestartRequest, RolloutQuery, RolloutStep, StepOrigin,
+    Verdict, View, to_service_keys,
 };
 use oxetcd_lifecycle::membership::queue::find_queue_status;
 use oxetcd_lifecycle::membership::reports::Reports;
 use oxetcd_replication::consensus::watch_leadership;
 use oxetcd_store::Store;
-use oxetcd_store::codec::encode_record_change;
 
 use super::bystanders::is_bystander;
 use super::coordination::Committed;
@@ -50,9 +49,6 @@ impl Service {
         query: &RolloutQuery,
     ) -> Result<Overview, RecordError> {
         let overview = list_visible(&self.read_latest().await?, caller, &query.prefixes);
-        if !overview.has_shared_queue {
-            return Err(Refusal::OldVersion.into());
-        }
         if query.probe.is_empty() {
             return Ok(overview);
         }
@@ -71,11 +67,7 @@ impl Service {
 
     /// Returns a host's drains and rollout turns, using a linearizable read.
     pub(crate) async fn read_own_records(&self, host: &str) -> Result<OwnRecords, RecordError> {
-        let store = self.read_latest().await?;
-        Ok(OwnRecords {
-            has_shared_queue: store.has_shared_queue(),
-            ..store.records().own(host)
-        })
+        Ok(self.read_latest().await?.records().own(host))
     }
 
     /// Returns a host's drains, using a linearizable read. With access control, only root sees
@@ -105,7 +97,7 @@ impl Service {
         if after > self.records_revision() {
             self.barrier().await?;
         }
-        Ok(self.applied().store.check_records()?)
+        Ok(())
     }
 
     /// Waits until any host's drain has changed since revision `after`, for at most `limit`. Then
@@ -150,11 +142,7 @@ impl Service {
             .await;
         }
 
-        let store = self.applied().store.clone();
-        OwnRecords {
-            has_shared_queue: store.has_shared_queue(),
-            ..store.records().own(host)
-        }
+        self.applied().store.records().own(host)
     }
 
     /// Authorizes and handles a rollout request from a hook on the caller's own host, such as a
@@ -163,7 +151,7 @@ impl Service {
         &self,
         caller: &Principal,
         reports: &Reports,
-        mut host: OwnHost,
+        host: OwnHost,
         HostStep { group, mut request }: HostStep,
     ) -> Result<Response, RecordError> {
         let store = self.read_latest().await?;
@@ -221,15 +209,6 @@ impl Service {
                 .take_step(&store, (group, host.name), &request)?);
         }
 
-        if !store.has_shared_queue() {
-            host.instance = None;
-            request.hook = None;
-        }
-        if is_failure || matches!(request.step, RolloutStep::Ask { .. }) {
-            services.extend(self.list_reported_services(reports, &host.name, false));
-        }
-
-        let has_shared_queue = request.hook.is_some();
         let recursive = request.recursive;
         let fenced = fence_copies(&store, reports, &host, (&group, &request)).await?;
 
@@ -240,23 +219,17 @@ impl Service {
             host: host.name.clone(),
             instance: host.instance.map(|instance| instance.id),
             request,
-            origin: store
-                .has_shared_queue()
-                .then(|| to_origin(&store, caller, &services)),
+            origin: Some(to_origin(&store, caller, &services)),
         };
         let mut response = match fenced {
             Some(verdict) => Response::new(store.records().revision(), verdict),
             None => self.change_records(&change).await?,
         };
 
-        if has_shared_queue {
-            let reads_all = keys
-                .iter()
-                .all(|key| may_read_all(&store, caller, (group.api, key), recursive));
-            self.add_queue_status(&mut response, &host.name, Some(&group), reads_all);
-        } else if let Verdict::Wait(obstacle) = response.verdict {
-            response.verdict = Verdict::Wait(obstacle.into_released(&host.name));
-        }
+        let reads_all = keys
+            .iter()
+            .all(|key| may_read_all(&store, caller, (group.api, key), recursive));
+        self.add_queue_status(&mut response, &host.name, Some(&group), reads_all);
         Ok(response)
     }
 
@@ -316,10 +289,6 @@ impl Service {
         host: &str,
         group: Option<Group>,
     ) -> Result<Response, RecordError> {
-        if !self.applied().store.has_coordinator() {
-            return Err(RecordError::NoCoordinator);
-        }
-
         let request = FleetRequest::Override {
             host: host.to_owned(),
             group,
@@ -339,14 +308,11 @@ impl Service {
         if !may_pause(&store, caller, &group) {
             return Err(RecordError::Denied);
         }
-        if !store.has_coordinator() {
-            return Err(RecordError::NoCoordinator);
-        }
 
         let request = FleetRequest::Pause {
             group,
             is_paused,
-            is_root: Some(may_read_drains(&store, caller)),
+            is_root: may_read_drains(&store, caller),
         };
         Ok(self.coordinate(&request).await?.response)
     }
@@ -360,11 +326,6 @@ impl Service {
         let store = self.read_latest().await?;
         if !may_pause(&store, caller, &request.group) {
             return Err(RecordError::Denied);
-        }
-        if !store.has_restarts() {
-            return Err(RecordError::Conflict(
-                RestartRequest::OLD_CLUSTER.to_owned(),
-            ));
         }
 
         Ok(self
@@ -395,61 +356,14 @@ impl Service {
     }
 
     async fn commit_change(&self, change: &Change) -> Result<Committed, RecordError> {
-        if let Some(committed) = self.commit_legacy_change(change).await? {
-            return Ok(committed);
-        }
         self.coordinate(&FleetRequest::Change(Box::new(change.clone())))
             .await
     }
 
-    /// Commits a rollout or drain change directly to the Raft log, as is done below cluster version
-    /// 6.
-    ///
-    /// Returns `None` from version 6 on. The caller must then send the change to the leader's
-    /// coordinator.
-    async fn commit_legacy_change(
-        &self,
-        change: &Change,
-    ) -> Result<Option<Committed>, RecordError> {
-        let store = self.applied().store.clone();
-        if store.has_coordinator() {
-            return Ok(None);
-        }
-
-        let revision = store.records().revision();
-        let (trial, verdict) = store.try_record_change(change)?;
-        drop(store);
-        if trial.revision == revision {
-            return Ok(Some(Committed {
-                response: Response::new(revision, verdict),
-                has_changed: false,
-            }));
-        }
-
-        let written = self.handle.write_encoded(encode_record_change(change));
-        let verdict = match written.await?.result {
-            Ok(_) => Verdict::Accepted,
-            // The cluster was upgraded to version 6 during this write, and now refuses direct
-            // changes. Return `None`, so that the caller sends the change to the coordinator.
-            Err(_) if self.applied().store.has_coordinator() => return Ok(None),
-            // The change was refused although the dry run (`try_record_change`) accepted it. Report
-            // `Outdated`, so that the caller retries. The next dry run then returns the reason for
-            // the refusal.
-            Err(_) => Verdict::Outdated,
-        };
-        Ok(Some(Committed {
-            response: Response::new(self.records_revision(), verdict),
-            has_changed: true,
-        }))
-    }
-
-    /// Returns a copy of the store that includes all writes committed before this call. Fails if
-    /// the cluster version does not support rollout records.
+    /// Returns a copy of the store that includes all writes committed before this call.
     pub(super) async fn read_latest(&self) -> Result<Store, RecordError> {
         self.barrier().await?;
-        let store = self.applied().store.clone();
-        store.check_records()?;
-        Ok(store)
+        Ok(self.applied().store.clone())
     }
 }
 

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use oxetcd_base::access::Principal;
 use oxetcd_base::api::Api;
-use oxetcd_base::cluster::ClusterVersion;
 use oxetcd_fleet::renewal::{Renewal, RenewalResults};
 use oxetcd_replication::consensus::Refused;
 use oxetcd_store::{Action, Command, Condition, Event, KeyRenewals, Outcome, Path, Store, codec};
@@ -14,11 +13,6 @@ use super::Service;
 use super::rights::{Scope, authorize_write};
 
 impl Service {
-    /// Returns whether the cluster version allows [`Service::renew_keys`].
-    pub(crate) fn has_shared_renewals(&self) -> bool {
-        self.applied().store.version() >= ClusterVersion::V6
-    }
-
     /// Renews the TTL or lease of each announced key in `renewals`. Skips a key that no longer has
     /// the expected index, or for which the caller lacks permission. Skips all v2 keys if the v2
     /// API is disabled for this request (`hides_v2`).

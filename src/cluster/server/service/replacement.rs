@@ -11,7 +11,6 @@ use tokio::task::spawn_blocking;
 use tracing::{info, warn};
 
 use oxetcd_base::access::hosts::{HostChange, Terms};
-use oxetcd_base::cluster::ClusterVersion;
 use oxetcd_base::cluster::join_token::{P256Key, ShortId};
 use oxetcd_base::cluster::secret::Secret;
 use oxetcd_base::util::tick::wait_for_tick;
@@ -180,9 +179,7 @@ impl Service {
         let applied = self.applied();
         let hosts = applied.store.hosts();
 
-        let can_record = applied.store.version() >= ClusterVersion::V8
-            && hosts.is_managed
-            && applied.raft_status.leader.is_some();
+        let can_record = hosts.is_managed && applied.raft_status.leader.is_some();
         let is_usable = !cas.is_empty() && !cas.iter().any(|ca| hosts.cas.dropped.contains(ca));
         can_record && is_usable && !hosts.cas.lists(cas)
     }

@@ -70,7 +70,7 @@ pub(super) fn list_visible(
                 .collect(),
         );
 
-        // A halt that release 0.3.0 recorded may contain the failed command's output. Remove that
+        // A halt that was migrated from old data may contain the failed command's output. Remove that
         // output, because only root may read it.
         for rollout in &mut overview.rollouts {
             for halt in rollout.halt.iter_mut().chain(&mut rollout.ended_halt) {
@@ -78,10 +78,8 @@ pub(super) fn list_visible(
             }
         }
 
-        if store.has_shared_queue() {
-            for rollout in &mut overview.rollouts {
-                redact(store, caller, rollout);
-            }
+        for rollout in &mut overview.rollouts {
+            redact(store, caller, rollout);
         }
     }
     overview
@@ -94,12 +92,7 @@ pub(super) fn mask_instances(store: &Store, caller: &Principal, mut texts: Vec<&
 
     // Mask longer keys first, because one key can be a prefix of another. Otherwise, masking
     // `/web/10.0.0.1` would turn `/web/10.0.0.123` into `/web/*23`.
-    let table = store.records().table();
-    let mut instances = Vec::from_iter(
-        table
-            .iter()
-            .flat_map(|table| table.state().list_instances()),
-    );
+    let mut instances = Vec::from_iter(store.records().state().list_instances());
     instances.sort_by_key(|(_, key, _)| std::cmp::Reverse(key.len()));
 
     for (host, key, _) in instances {
@@ -271,9 +264,10 @@ pub(super) fn may_wind_up(
         return false;
     }
 
-    let table = store.records().table();
-    let is_unfinished = table
-        .and_then(|table| table.state().participant(worker.name, group))
+    let is_unfinished = store
+        .records()
+        .state()
+        .participant(worker.name, group)
         .is_some_and(|participant| {
             participant.is_changing() || participant.has_turn() || participant.is_broken()
         });

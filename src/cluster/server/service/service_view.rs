@@ -89,7 +89,6 @@ impl Service {
 
         // Read the store of the overview, so that a halt and the states of its hosts agree.
         self.search(move |_| {
-            let no_records = FleetState::default();
             let heard = reports.list_heard().into_iter();
             let survey = Survey {
                 store: &store,
@@ -97,10 +96,7 @@ impl Service {
                 is_root: may_read_drains(&store, &caller),
                 asks_for_output,
                 hides_v2,
-                state: store
-                    .records()
-                    .table()
-                    .map_or(&no_records, |table| table.state()),
+                state: store.records().state(),
                 overview: &overview,
                 hooks: observe_hooks(&store, &reports),
                 heard: heard
@@ -407,16 +403,10 @@ impl Survey<'_> {
             Some(_) | None => Contact::Unheard,
         };
 
-        // Below cluster version 6, only the overview has the drains.
-        let has_drain = |cause: Cause| {
-            let mut listed = self.overview.drains.iter();
-            self.state.has_drain(host, cause)
-                || listed.any(|drain| drain.host == host && drain.cause == cause)
-        };
         HostFacts {
             contact,
-            is_drained: has_drain(Cause::Operator),
-            is_rebooting: has_drain(Cause::Reboot),
+            is_drained: self.state.has_drain(host, Cause::Operator),
+            is_rebooting: self.state.has_drain(host, Cause::Reboot),
             ..HostFacts::default()
         }
     }
@@ -573,7 +563,6 @@ impl Survey<'_> {
         let record = self.state.instance(host, key);
 
         let is_expected = is_assigned
-            || !self.overview.has_coordinator
             || announcer.is_some_and(|announcer| announcer.redundant == Some(true))
             || record.is_some_and(|record| record.health.is_remembered());
         let is_affected_by = |participant: &Participant| {

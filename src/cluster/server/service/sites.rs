@@ -66,7 +66,7 @@ fn survey(store: &Store, reports: &Reports, site: &str, cas: &[P256Key]) -> Site
         has_held_services: false,
         cluster_version: store.version().0,
         clients: Some(list_clients(store, reports, site, cas)),
-        v3_urls: store.has_v3().then(|| list_v3_urls(store)),
+        v3_urls: Some(list_v3_urls(store)),
     };
 
     for (heard, _) in select_trusted(store, &reports.list_heard()) {
@@ -75,15 +75,12 @@ fn survey(store: &Store, reports: &Reports, site: &str, cas: &[P256Key]) -> Site
         add_report(host, &heard.report, site);
     }
 
-    let Some(table) = store.records().table() else {
-        return status;
-    };
     let hook_reports = observe_hooks(store, reports);
-    let fleet = FleetHooks::new(table.state(), &hook_reports);
+    let fleet = FleetHooks::new(store.records().state(), &hook_reports);
     let mut in_force = fleet.list_in_force(store, site);
 
     for (name, host) in &mut status.hosts {
-        host.is_drained = table.state().has_drain(name, Cause::Operator);
+        host.is_drained = store.records().state().has_drain(name, Cause::Operator);
         host.in_force = in_force.remove(name).unwrap_or_default();
     }
     status.has_held_services = fleet.has_held_services(site);

@@ -142,7 +142,7 @@ impl Service {
                 });
             }
 
-            for hook in report.items.list_lacking_inputs(&report.version) {
+            for hook in report.items.list_lacking_inputs() {
                 if let Some(scope) = hook.progress.as_ref().map(|progress| &progress.scope)
                     && scope
                         .keys

@@ -12,7 +12,7 @@ use oxetcd_fleet::rollout::state::Rollout;
 use oxetcd_fleet::rollout::{
     Group, Obstacle, QueuePlace, QueueStatus, TurnWatch, to_idle_interval,
 };
-use oxetcd_lifecycle::membership::queue::FleetQueue;
+use oxetcd_rollout::coordinator::Queue;
 
 use super::Service;
 
@@ -114,7 +114,7 @@ impl TurnWatcher {
                 .is_some_and(oneshot::Sender::is_closed)
     }
 
-    fn update(&mut self, queue: &FleetQueue<'_>, now: Instant, precedence_delay: Duration) {
+    fn update(&mut self, queue: &Queue<'_>, now: Instant, precedence_delay: Duration) {
         let group = self.watch.group.as_ref();
         let known = &self.watch.known;
         let mut queue_status = queue.queue_status(&self.host, group);
@@ -144,9 +144,9 @@ impl Service {
     /// Returns the duration of an idle long poll of `host`, which waits for `turn` or for its drains.
     pub(crate) fn find_idle_interval(&self, host: &str, turn: Option<&TurnWatch>) -> Duration {
         let applied = self.applied();
-        let hook_count = match applied.store.records().table() {
-            Some(table) if turn.is_some() => table.state().hooks_of(host).count(),
-            Some(_) | None => 0,
+        let hook_count = match turn {
+            Some(_) => applied.store.records().state().hooks_of(host).count(),
+            None => 0,
         };
         to_idle_interval(hook_count)
     }
@@ -183,10 +183,7 @@ impl Service {
         group: Option<&Group>,
         revision: u64,
     ) {
-        let read_rules = || {
-            let store = &self.applied().store;
-            (store.access_hash(), store.version())
-        };
+        let read_rules = || self.applied().store.access_hash();
         let rules = read_rules();
         let first_rollout = self.find_rollout(group);
         let started = Instant::now();
@@ -227,7 +224,6 @@ impl Service {
         applied
             .store
             .records()
-            .table()?
             .state()
             .rollouts
             .get(group?)
@@ -238,12 +234,11 @@ impl Service {
     /// `revision`.
     fn is_hook_unchanged(&self, host: &str, group: Option<&Group>, revision: u64) -> bool {
         let applied = self.applied();
-        // `table()` returns `None` below cluster version 6.
-        let Some((table, group)) = applied.store.records().table().zip(group) else {
+        let Some(group) = group else {
             return false;
         };
 
-        let state = table.state();
+        let state = applied.store.records().state();
         let participant = state.participant(host, group);
         participant.is_some_and(|known| (known.revision..=state.revision).contains(&revision))
     }
@@ -289,7 +284,7 @@ impl Service {
         // newer state could be added in between, and be sent an outdated status.
         let store = self.applied().store.clone();
         let announced = |directory: &str| store.list_announced(directory);
-        let queue = FleetQueue::new(store.records(), &announced);
+        let queue = Queue::new(store.records().state(), &announced);
 
         let blocked = watchers
             .iter()

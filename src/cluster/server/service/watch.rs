@@ -229,8 +229,7 @@ impl Watch {
             }
 
             // End the watch if `${host}` now expands differently and a read permission uses it,
-            // because that permission now covers different keys. This can happen on an upgrade to
-            // cluster version 5, which introduced the expansion.
+            // because that permission now covers different keys.
             let host = subject.host;
             if host != self.host.as_deref() {
                 let paths = self.rules.permissions(&self.caller).read;

@@ -74,7 +74,7 @@ impl Store {
 
     /// Returns a placeholder event, as the response to a command that changes no key. Watches do
     /// not receive this event, and the store index does not advance.
-    pub(super) fn no_change_response(&self, action: Action) -> Event {
+    pub(crate) fn no_change_response(&self, action: Action) -> Event {
         Event {
             action,
             node: Node::directory(self.index).view(&Path::root(), self.clock),

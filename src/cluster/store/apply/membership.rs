@@ -9,7 +9,7 @@ use oxetcd_base::cluster::{Member, MemberId};
 
 use super::super::{Action, Code, Content, Error, Event, Path, PathError, Store};
 use super::create::Existing;
-use crate::migrate::Feature;
+use crate::migrate::{Feature, Rule};
 use crate::state::counters::Counter;
 use crate::state::members::Entry;
 use crate::tree::reserved::{CONFIG, MACHINES};
@@ -36,9 +36,11 @@ impl Store {
 
         let before = self.members.get(member.id).cloned();
         if let Some(before) = &before
-            && self.has_shared_queue()
+            && self.follows(Rule::RecordsFollowNames)
         {
             self.records.rename(&before.member.name, &member.name);
+            self.unmigrated_records
+                .rename(&before.member.name, &member.name);
         }
         if let Some(before) = before
             && before.member.name != member.name

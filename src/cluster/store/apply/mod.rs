@@ -191,7 +191,7 @@ impl Store {
                 if !self.begin_entry(*stamp, *id) {
                     return Ok(None);
                 }
-                Ok(Some(self.apply_record_change(change)?.into()))
+                Ok(Some(self.replay_record_change(change)?.into()))
             }
             LogEntry::Decision {
                 stamp,

@@ -1,16 +1,13 @@
 //! Stores and queries the records of rollouts and drains. The scheduling logic is in
-//! `oxetcd_rollout`, and that of cluster versions 4 and 5 in `oxetcd_fleet::rollout::legacy`.
+//! `oxetcd_rollout`.
 
 use std::sync::Arc;
 
 use oxetcd_base::access::Author;
 use oxetcd_base::access::ranges::KeyRange;
 use oxetcd_base::api::Api;
-use oxetcd_base::cluster::ClusterVersion;
-use oxetcd_fleet::rollout::legacy::Records;
 use oxetcd_fleet::rollout::presence::Announcement;
 use oxetcd_fleet::rollout::state::RecordUpdate;
-use oxetcd_fleet::rollout::{Change, Refusal, Verdict};
 
 use crate::encoding::delta::{Delta, EXPANDED_BYTES_MAX};
 use crate::migrate::Feature;
@@ -22,44 +19,6 @@ const INSTANCES_MAX: usize = 10_000;
 impl Store {
     pub fn records(&self) -> &FleetRecords {
         &self.records
-    }
-
-    /// Fails unless the cluster version supports rollouts and drains.
-    pub fn check_records(&self) -> Result<(), Refusal> {
-        if self.version < ClusterVersion::V4 {
-            return Err(Refusal::Unsupported);
-        }
-        Ok(())
-    }
-
-    /// Returns whether hosts wait in one shared queue to apply changes and to reboot, as they do
-    /// from cluster version 5 on.
-    pub fn has_shared_queue(&self) -> bool {
-        self.version >= ClusterVersion::V5
-    }
-
-    /// Returns whether the leader alone schedules rollouts, drains and reboots, as it does from
-    /// cluster version 6 on.
-    pub fn has_coordinator(&self) -> bool {
-        self.version >= ClusterVersion::V6
-    }
-
-    /// Applies `change` to a copy of the rollout and drain records. Returns the copy, and whether
-    /// the change was accepted.
-    ///
-    /// Works only below cluster version 6. Later versions leave these decisions to the leader.
-    pub fn try_record_change(&self, change: &Change) -> Result<(Records, Verdict), Refusal> {
-        self.check_records()?;
-        let mut records = self.records.legacy().ok_or(Refusal::Unsupported)?.clone();
-
-        let verdict = if self.has_shared_queue() {
-            records.apply_ruled(change, &|directory| self.list_announced(directory))?
-        } else if change.needs_version_5() {
-            return Err(Refusal::OldVersion);
-        } else {
-            records.apply(change)?
-        };
-        Ok((records, verdict))
     }
 
     /// Lists the keys below `directory` that have a TTL or a lease, from both keyspaces. The
@@ -173,7 +132,7 @@ impl Store {
         if !self.accepts(Feature::DecisionDeltas) {
             return None;
         }
-        self.records.table()?.documents().get(name)
+        self.records.table().documents().get(name)
     }
 
     /// Stores a decision of the rollout coordinator. `term` is the Raft term of the decision's log
@@ -206,29 +165,14 @@ impl Store {
             && decision
                 .undo
                 .is_none_or(|id| self.undo_automatically(id, decided_at, events))
-            && let FleetRecords::Table(table) = &mut self.records
-            && table.apply(&update)
+            && self.records.apply(&update)
         {
             return Ok(self.no_change_response(Action::Update));
         }
         Err(self.refuse_record_entry())
     }
 
-    /// Applies a change to the rollout and drain records, without advancing the store index.
-    ///
-    /// Returns `Ok` if the change was accepted, and `Err` if not. The `Event` or `Error` inside is
-    /// only a placeholder, because no key is written.
-    pub(super) fn apply_record_change(&mut self, change: &Change) -> Result<Event, Error> {
-        if let Ok((records, verdict)) = self.try_record_change(change) {
-            self.records = FleetRecords::Legacy(records);
-            if verdict == Verdict::Accepted {
-                return Ok(self.no_change_response(Action::Update));
-            }
-        }
-        Err(self.refuse_record_entry())
-    }
-
-    fn refuse_record_entry(&self) -> Error {
+    pub(crate) fn refuse_record_entry(&self) -> Error {
         Error {
             code: Code::TestFailed,
             cause: String::new(),

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use oxetcd_base::access::hosts::HostChange;
 use oxetcd_base::access::ranges::{KeyRange, Permission};
 use oxetcd_base::access::{self, Author, Permissions};
-use oxetcd_base::cluster::{ClusterVersion, Member, MemberId, PermitChange};
+use oxetcd_base::cluster::{Member, MemberId, PermitChange};
 use oxetcd_fleet::rollout::{self, Cause, FleetRequest, Group, Restart};
 
 use super::record::{AuditRecord, RecordClass};
@@ -19,7 +19,7 @@ use crate::{Command, CommandId, LogEntry, Store, WallTime};
 const SUBJECT_MAX: usize = 4096;
 
 impl AdminAction {
-    pub(super) fn new(action: &'static str, subject: &str) -> Self {
+    pub(crate) fn new(action: &'static str, subject: &str) -> Self {
         Self {
             is_routine: false,
             action: action.to_owned(),
@@ -30,7 +30,7 @@ impl AdminAction {
 
     /// Marks the action as one that does not require root. Such actions have their own retention
     /// limits in the audit log, so that they cannot evict the records of privileged actions.
-    pub(super) fn into_routine(self) -> Self {
+    pub(crate) fn into_routine(self) -> Self {
         Self {
             is_routine: true,
             ..self
@@ -49,7 +49,7 @@ impl Store {
             LogEntry::Command(stamped) => self.describe_command(&stamped.command),
             LogEntry::Permits { change, .. } => self.describe_permit_change(change),
             LogEntry::Hosts { change, .. } => self.describe_host_change(change),
-            LogEntry::Records { change, .. } => self.describe_record_change(change),
+            LogEntry::Records { change, .. } => self.describe_replayed_change(change),
             LogEntry::Decision { decision, .. } => decision.action.clone(),
             LogEntry::Raise { raise, .. } => Some(AdminAction::new(
                 "cluster-version raise",
@@ -128,13 +128,8 @@ impl Store {
         granted
     }
 
-    /// Returns whether the cluster version supports `etcdctl restart`.
-    pub fn has_restarts(&self) -> bool {
-        self.version >= ClusterVersion::V7
-    }
-
     pub(super) fn find_restart(&self, id: &str) -> Option<&Restart> {
-        self.records.table()?.state().find_restart(id)
+        self.records.state().find_restart(id)
     }
 
     /// Records an administrative action. Returns the record's ID, or `None` below cluster version 5, which has no audit log.
@@ -346,9 +341,7 @@ impl Store {
             | Change::Drain { .. }
             | Change::Forget(_)
             | Change::Reboot(_)
-            | Change::Probe(_)
-            | Change::Return { .. }
-            | Change::NoteServices { .. } => return None,
+            | Change::Probe(_) => return None,
         })
     }
 

@@ -195,10 +195,7 @@ impl Store {
     /// Converts a record to a history entry with its rollout outcome. Omits secret values unless the query asks for them.
     fn describe_record(&self, record: AuditRecord, query: &HistoryQuery) -> HistoryEntry {
         let is_secret = self.audit.has_secret(record.api, &record.keys);
-        let decided = self
-            .records
-            .table()
-            .and_then(|table| table.state().changes.get(&record.id));
+        let decided = self.records.state().changes.get(&record.id);
         let outcome = if record.action == Restart::ACTION {
             self.find_restart(&record.message)
                 .map(|restart| restart.outcome.clone())

@@ -187,7 +187,7 @@ fn texts(reader: &mut Reader<'_>) -> Result<BTreeSet<String>, Malformed> {
     Ok(texts)
 }
 
-pub(super) fn text(reader: &mut Reader<'_>) -> Result<String, Malformed> {
+pub(crate) fn text(reader: &mut Reader<'_>) -> Result<String, Malformed> {
     reader.text().map(str::to_owned)
 }
 

@@ -6,8 +6,7 @@ use bytes::Bytes;
 use oxetcd_fleet::rollout::state::{RecordTable, RecordUpdate};
 
 use super::access_codec::text;
-use super::record_fields::{map, optional, put_optional, put_text};
-use super::rule_codec::{put_texts, texts};
+use super::record_fields::{map, optional, put_optional, put_text, put_texts, texts};
 use crate::FleetDecision;
 use crate::command::AdminAction;
 use crate::encoding::binary::{Malformed, Reader, put_length, put_number};

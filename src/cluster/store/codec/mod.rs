@@ -8,12 +8,8 @@ pub(super) mod decision_codec;
 pub(super) mod field_codec;
 pub(super) mod host_codec;
 pub(super) mod member_codec;
-pub(super) mod record_codec;
-mod record_fields;
+pub(super) mod record_fields;
 mod renewal_codec;
-mod rule_codec;
-#[cfg(test)]
-pub(super) mod rule_tests;
 pub(super) mod transaction_codec;
 
 use bytes::Bytes;
@@ -25,6 +21,7 @@ pub use super::audit::codec::{encode_authored, encode_history_command, split_aut
 pub use super::encoding::binary::Malformed;
 use super::encoding::binary::{Reader, put_bytes, put_length, put_member_id, put_number, put_path};
 use super::encoding::{COMMAND_CAPACITY_BYTES, kind};
+use super::migrate::rollouts::record_codec::decode_record_change;
 use super::{
     Absent, Alarm, AlarmChange, Check, ClusterTime, Command, CommandId, Condition, LogEntry, Path,
     Stamped, VersionRaise, WallTime, mvcc,
@@ -37,8 +34,6 @@ use host_codec::decode_host_change;
 pub use host_codec::encode_host_change;
 use member_codec::{decode_client_urls, decode_permit_change};
 pub use member_codec::{encode_client_urls, encode_permit_change};
-use record_codec::decode_record_change;
-pub use record_codec::encode_record_change;
 use renewal_codec::decode_key_renewals;
 pub use renewal_codec::encode_key_renewals;
 use transaction_codec::{put_transaction, transaction};

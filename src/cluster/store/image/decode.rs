@@ -18,9 +18,9 @@ use crate::codec::access_codec::rules;
 use crate::codec::decision_codec::read_table;
 use crate::codec::host_codec::hosts;
 use crate::codec::member_codec::{permits, read_client_urls};
-use crate::codec::record_codec::records;
 use crate::encoding::binary::{Malformed, Reader, SHORT};
 use crate::migrate::Layout;
+use crate::migrate::rollouts::record_codec::records;
 use crate::state::applied::{Applied, Runs};
 use crate::state::counters::COUNTERS;
 use crate::tree::node::Node;
@@ -235,11 +235,11 @@ impl Decoder {
                     }
                     if reader.left() > 0 {
                         self.store.hosts.is_managed = reader.flag()?;
-                        self.store.records = if layout.has_record_table {
-                            FleetRecords::Table(read_table(&mut reader)?)
+                        if layout.has_record_table {
+                            self.store.records = FleetRecords::new(read_table(&mut reader)?);
                         } else {
-                            FleetRecords::Legacy(records(&mut reader)?)
-                        };
+                            self.store.unmigrated_records = records(&mut reader)?;
+                        }
                     }
                 }
 

@@ -7,14 +7,13 @@ use super::super::{Event, Path, Store, mvcc};
 use super::MAGIC;
 use super::event::{put_content, put_event};
 use super::idempotency::{put_receipt, put_request};
-use crate::FleetRecords;
 use crate::codec::access_codec::put_rules;
 use crate::codec::decision_codec::put_table;
 use crate::codec::host_codec::put_hosts;
 use crate::codec::member_codec::{put_client_urls, put_permits};
-use crate::codec::record_codec::put_records;
 use crate::encoding::binary::{put_bytes, put_length, put_member_id, put_number, put_path};
 use crate::migrate::Layout;
+use crate::migrate::rollouts::record_codec::put_records;
 use crate::state::idempotency::AnsweredRequest;
 use crate::state::receipts::{Receipt, Receipts};
 use crate::tree::node::Node;
@@ -174,14 +173,16 @@ fn put_head(out: &mut Vec<u8>, store: &Store) {
         put_client_urls(out, &store.members);
     }
 
-    if store.hosts.is_managed || store.records.is_used() {
+    let has_records = store.records.is_used() || store.unmigrated_records.is_used();
+    if store.hosts.is_managed || has_records {
         put_hosts(out, &store.hosts, layout);
     }
-    if store.records.is_used() {
+    if has_records {
         out.push(store.hosts.is_managed.into());
-        match &store.records {
-            FleetRecords::Legacy(records) => put_records(out, records),
-            FleetRecords::Table(table) => put_table(out, table),
+        if layout.has_record_table {
+            put_table(out, store.records.table());
+        } else {
+            put_records(out, &store.unmigrated_records);
         }
     }
 }

@@ -22,6 +22,8 @@ pub(crate) enum Rule {
     HostVariableExpands,
     /// With managed TLS, a change of a role's v2 paths also changes its v3 ranges.
     RangesFollowPaths,
+    /// The rollouts and drains of a renamed member move to its new name.
+    RecordsFollowNames,
     /// The keys of a revoked host stay refused after the host is forgotten.
     RevocationIsFinal,
     /// An enrolment records the token that it has used.
@@ -47,6 +49,7 @@ impl Rule {
             Self::ActionsAreRecorded
             | Self::HostVariableExpands
             | Self::RangesFollowPaths
+            | Self::RecordsFollowNames
             | Self::RevocationIsFinal
             | Self::TokensAreRecorded => ClusterVersion::V5,
             Self::WritesLeaveProofs | Self::RecordsKeepSince => ClusterVersion::V6,

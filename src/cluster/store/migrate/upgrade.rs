@@ -22,7 +22,7 @@ impl Store {
             self.hosts.record_earlier_tokens();
         }
         if version >= ClusterVersion::V6 {
-            self.records.migrate();
+            self.migrate_records();
         }
 
         self.version = self.version.max(version);

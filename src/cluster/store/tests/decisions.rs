@@ -3,7 +3,6 @@
 use std::fmt::Write;
 
 use oxetcd_base::cluster::ClusterVersion;
-use oxetcd_fleet::rollout::Change;
 use oxetcd_fleet::rollout::state::{RecordTable, RecordUpdate};
 
 use super::*;
@@ -86,7 +85,8 @@ fn each_cluster_version_ignores_the_entries_of_the_other() {
     assert!(!apply(&mut store, TERM, &decision(1, &[])));
 
     store.upgrade(ClusterVersion::V6);
-    assert!(!records::apply(&mut store, &records::all_changes()[0]));
+    let (entries, _) = records::read_recording(records::RECORDED);
+    assert!(!records::apply(&mut store, &entries[0]));
     assert!(!store.records().is_used());
     check_image(&store);
 }
@@ -116,7 +116,7 @@ fn a_decision_and_its_records_have_the_documented_bytes() {
     let store = &mut start().store;
     assert!(apply(store, TERM, &decision(1, &[])));
     let mut table = Vec::new();
-    codec::decision_codec::put_table(&mut table, store.records().table().expect("version 6"));
+    codec::decision_codec::put_table(&mut table, store.records().table());
     assert_eq!(table, b"\x02\x01\x01a\x02{}");
     check_image(store);
 }
@@ -160,7 +160,7 @@ fn version_8_logs_only_the_changed_fields_of_a_record() {
 
     let store = &mut start_with(ClusterVersion::V8, BASE);
     assert!(apply(store, TERM, &edit));
-    let table = store.records().table().expect("version 8");
+    let table = store.records().table();
     assert_eq!(table.documents()["a"], EDITED);
     check_image(store);
 }
@@ -197,19 +197,19 @@ fn a_delta_needs_version_8_and_its_own_base() {
 /// Raises a copy of the store after each change, and compares the documents that differ from the last time with a file.
 ///
 /// Never update these files: members that migrate differently end up with different stores.
-fn check_migrations(version: ClusterVersion, changes: &[Change]) {
+fn check_migrations(version: ClusterVersion, recording: &str) {
     let mut store = Store::new(HistoryLimits::default());
     store.upgrade(version);
     let mut previous = RecordTable::default();
     let mut text = String::new();
 
-    for change in changes {
-        records::apply(&mut store, change);
+    for entry in records::read_recording(recording).0 {
+        records::apply(&mut store, &entry);
         let mut raised = store.clone();
         raised.upgrade(ClusterVersion::V6);
         check_image(&raised);
 
-        let table = raised.records().table().expect("version 6");
+        let table = raised.records().table();
         assert_eq!(table.find_unreadable(), None);
         let revision = table.state().revision;
         writeln!(
@@ -233,10 +233,13 @@ fn check_migrations(version: ClusterVersion, changes: &[Change]) {
 
 #[test]
 fn the_migration_from_version_4_keeps_its_bytes() {
-    check_migrations(ClusterVersion::V4, &records::all_changes());
+    check_migrations(ClusterVersion::V4, records::RECORDED);
 }
 
 #[test]
 fn the_migration_from_version_5_keeps_its_bytes() {
-    check_migrations(ClusterVersion::V5, &codec::rule_tests::list_changes());
+    check_migrations(
+        ClusterVersion::V5,
+        crate::migrate::rollouts::rule_tests::RECORDED,
+    );
 }

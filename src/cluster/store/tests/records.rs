@@ -4,12 +4,27 @@ use data_encoding::HEXLOWER;
 
 use oxetcd_base::access::hosts::HostChange;
 use oxetcd_base::api::Api;
-use oxetcd_fleet::rollout::{Cause, Change, Condition, Group, Phase, Request, RolloutStep, View};
 
 use super::*;
+use crate::migrate::rollouts::messages::{
+    Cause, Change, Condition, Group, Phase, Request, RolloutStep, View,
+};
+use crate::migrate::rollouts::record_codec::{decode_record_change, put_records};
+
+/// The log entry of each of `all_changes`, and the image after them, as lines of hexadecimal digits.
+pub(super) const RECORDED: &str =
+    include_str!("../../../../tests/data/cluster-version-4/records.hex");
+
+/// Returns the log entries of a recording, and the state after them.
+pub(super) fn read_recording(text: &str) -> (Vec<Vec<u8>>, Vec<u8>) {
+    let decode = |line: &str| HEXLOWER.decode(line.as_bytes()).expect("hex");
+    let mut entries = Vec::from_iter(text.lines().map(decode));
+    let state = entries.pop().expect("a state");
+    (entries, state)
+}
 
 /// Returns a change of each kind, and of each kind of step. Each has an effect.
-pub(super) fn all_changes() -> Vec<Change> {
+fn all_changes() -> Vec<Change> {
     let group = || Group {
         api: Api::V3,
         key: "/app".to_owned(),
@@ -19,7 +34,6 @@ pub(super) fn all_changes() -> Vec<Change> {
         index,
         state: format!("state {index}"),
         content: "files".to_owned(),
-        gap: None,
     };
     let step = |seen, host: &str, step| Change::Step {
         group: group(),
@@ -76,19 +90,17 @@ pub(super) fn all_changes() -> Vec<Change> {
     ]
 }
 
-/// Applies a change through its log entry; returns whether it was accepted.
-pub(super) fn apply(store: &mut Store, change: &Change) -> bool {
-    let body = codec::encode_record_change(change);
-    assert!(codec::is_forwardable(&body));
-    assert!((1..body.len()).all(|length| !codec::is_forwardable(&body[..length])));
-    let entry = codec::decode_entry(&codec::entry(ClusterTime::ZERO, None, &body)).expect("valid");
+/// Applies the body of a log entry; returns whether it was accepted.
+pub(super) fn apply(store: &mut Store, body: &[u8]) -> bool {
+    let entry = codec::decode_entry(&codec::entry(ClusterTime::ZERO, None, body)).expect("valid");
     store.apply_entry(&entry, 1, &mut Vec::new()).is_ok()
 }
 
 #[test]
 fn records_need_cluster_version_4() {
     let mut store = Store::new(HistoryLimits::default());
-    assert!(!apply(&mut store, &all_changes()[0]) && !store.records().is_used());
+    let (entries, _) = read_recording(RECORDED);
+    assert!(!apply(&mut store, &entries[0]) && !store.unmigrated_records.is_used());
 }
 
 #[test]
@@ -96,63 +108,58 @@ fn records_are_in_the_hash_keep_their_bytes_and_move_no_index() {
     let mut store = Store::new(HistoryLimits::default());
     store.upgrade(oxetcd_base::cluster::ClusterVersion::V4);
     let indices = (store.index(), store.keyspace().revision());
-    for change in all_changes() {
+    let (entries, recorded_image) = read_recording(RECORDED);
+    assert_eq!(entries.len(), all_changes().len());
+    for (body, change) in entries.iter().zip(all_changes()) {
+        assert_eq!(decode_record_change(&body[1..]).expect("valid"), change);
+        assert!((1..body.len()).all(|end| decode_record_change(&body[1..end]).is_err()));
         let hash = store.hash();
         assert!(
-            apply(&mut store, &change) && store.hash() != hash,
+            apply(&mut store, body) && store.hash() != hash,
             "{change:?}"
         );
     }
     assert_eq!((store.index(), store.keyspace().revision()), indices);
     let encode = |store: &Store| image::encode(store).collect::<Vec<_>>().concat();
-    // The commands, and the image after them.
-    let commands = all_changes().into_iter();
-    let parts = commands.map(|change| codec::encode_record_change(&change).to_vec());
-    let parts = parts.chain([encode(&store)]);
-    let text: String = parts.map(|bytes| HEXLOWER.encode(&bytes) + "\n").collect();
+    assert_eq!(encode(&store), recorded_image);
     let mut managed = store.clone();
     (managed.change_hosts(&HostChange::Secure([].into()))).expect("secured");
     for store in [store, managed] {
         let decoded = image::decode(&encode(&store), HistoryLimits::default()).expect("valid");
         assert_eq!(
-            (decoded.records(), decoded.hosts()),
-            (store.records(), store.hosts())
+            (&decoded.unmigrated_records, decoded.hosts()),
+            (&store.unmigrated_records, store.hosts())
         );
     }
-    assert_eq!(
-        text,
-        include_str!("../../../../tests/data/cluster-version-4/records.hex")
-    );
 }
 
 #[test]
 fn a_turn_has_a_holder_from_cluster_version_5_on() {
-    let mut changes = all_changes();
-    if let Change::Step { instance, .. } = &mut changes[1] {
+    let (entries, _) = read_recording(RECORDED);
+    let (asks, recorded_records) = read_recording(include_str!(
+        "../../../../tests/data/cluster-version-5/turn.hex"
+    ));
+    let mut ask = all_changes().remove(1);
+    if let Change::Step { instance, .. } = &mut ask {
         *instance = Some(0x1234);
     }
+    assert_eq!(decode_record_change(&asks[0][1..]).expect("valid"), ask);
+
     let mut store = Store::new(HistoryLimits::default());
     store.upgrade(oxetcd_base::cluster::ClusterVersion::V4);
-    assert!(apply(&mut store, &changes[0]) && !apply(&mut store, &changes[1]));
+    assert!(apply(&mut store, &entries[0]) && !apply(&mut store, &asks[0]));
+    let mut plain = store.unmigrated_records.clone();
     store.upgrade(oxetcd_base::cluster::ClusterVersion::V5);
-    assert!(apply(&mut store, &changes[1]));
+    assert!(apply(&mut store, &asks[0]));
     let image = image::encode(&store).collect::<Vec<_>>().concat();
     let decoded = image::decode(&image, HistoryLimits::default()).expect("valid");
-    assert_eq!(decoded.records(), store.records());
+    assert_eq!(decoded.unmigrated_records, store.unmigrated_records);
+
     // Format 1 has the holder too.
-    let (mut plain, mut records) = (
-        oxetcd_fleet::rollout::legacy::Records::default(),
-        Vec::new(),
-    );
-    for change in &changes[..2] {
-        plain.apply(change).expect("valid");
-    }
-    codec::record_codec::put_records(&mut records, &plain);
-    let parts = [codec::encode_record_change(&changes[1]).to_vec(), records];
-    assert_eq!(
-        parts.map(|bytes| HEXLOWER.encode(&bytes) + "\n").concat(),
-        include_str!("../../../../tests/data/cluster-version-5/turn.hex")
-    );
+    plain.apply(&ask).expect("valid");
+    let mut records = Vec::new();
+    put_records(&mut records, &plain);
+    assert_eq!(records, recorded_records);
 }
 
 #[test]

@@ -1,6 +1,5 @@
 //! The small requests beside a watch: whether its member responds, and how far its store has got.
 
-use hyper::header::CONTENT_LENGTH;
 use tokio::time::timeout;
 
 use oxetcd_base::cluster::Address;
@@ -155,9 +154,7 @@ async fn peek(client: &Client, member: &Address, subject: &WatchSubject) -> Opti
 }
 
 fn to_progress(response: &Response) -> Option<u64> {
-    // A member up to 0.3.0 ignores the parameter. Its response has no length if it begins to wait.
-    let is_waiting = response.status == 200 && !response.headers.contains_key(CONTENT_LENGTH);
-    if response.status != 204 && !is_waiting {
+    if response.status != 204 {
         return None;
     }
     read_number(&response.headers, "x-etcd-index")

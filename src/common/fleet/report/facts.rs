@@ -43,19 +43,19 @@ pub struct AnnouncerFacts {
     /// Whether the last health check failed, even if the key is still announced.
     #[serde(skip_serializing_if = "Not::not")]
     pub has_failed_check: bool,
-    /// The redirect with which the last health check has passed. Releases before 0.7.0 omit it.
+    /// The redirect with which the last health check has passed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub redirect: Option<HealthRedirect>,
     /// Whether systemd has just restarted a site's unit after a crash.
     #[serde(skip_serializing_if = "Not::not")]
     pub is_recovering: bool,
-    /// The unit of a site's instance that is down, or has just crashed. Releases before 0.7.0 omit it.
+    /// The unit of a site's instance that is down, or has just crashed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failed_unit: Option<String>,
-    /// The units of a site's instance that systemd can only restart. Releases before 0.6.0 omit it.
+    /// The units of a site's instance that systemd can only restart.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub cannot_reload: Vec<String>,
-    /// Whether the cluster has refused the announcement. Releases before 0.6.0 omit it.
+    /// Whether the cluster has refused the announcement.
     #[serde(skip_serializing_if = "Not::not")]
     pub is_refused: bool,
     /// The reason why the announcer stopped. The daemon keeps it after the process has ended.

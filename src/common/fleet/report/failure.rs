@@ -20,7 +20,7 @@ pub const JOURNAL_HEADING: &str = "-- journal of ";
 pub struct StepFailure {
     pub step: String,
     pub reason: String,
-    /// The type of the failure. Hosts before 0.6.0 omit it.
+    /// The type of the failure.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cause: Option<FailureCause>,
     /// The time of the failure, in seconds since 1970.
@@ -52,7 +52,7 @@ pub struct ListedFailure {
     pub hook: String,
     pub step: String,
     pub reason: String,
-    /// The type of the failure. Hosts before 0.6.0 omit it.
+    /// The type of the failure.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<FailureCause>,
     pub time: u64,

@@ -2,17 +2,11 @@
 
 use std::cmp::Reverse;
 
-use super::{
-    DETAIL_BYTES_MAX, HOLDING, ITEMS_BYTES_MAX, Item, Items, LEGACY_ITEMS_BYTES_MAX, Level,
-    Notices, to_json,
-};
+use super::{DETAIL_BYTES_MAX, HOLDING, ITEMS_BYTES_MAX, Item, Items, Level, Notices, to_json};
 
 /// The maximum total size of the hooks' last failures. They have their own limit, so that one fault
 /// in all hooks of a fleet cannot fill the members' tables with output.
 const FAILURES_BYTES_MAX: usize = 32 << 10;
-
-/// The size from which a report of release 0.4.0 may have lost details to its limit.
-const LEGACY_FULL_BYTES: usize = LEGACY_ITEMS_BYTES_MAX * 3 / 4;
 
 /// The order in which items get room in a report that is too large.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -52,17 +46,10 @@ impl Items {
         }
     }
 
-    /// Lists the state hooks whose template settings may have been dropped. `version` is the release
-    /// of the reporting host.
-    pub fn list_lacking_inputs(&self, version: &str) -> impl Iterator<Item = &Item> {
-        // Release 0.4.0 leaves no mark. Its hook then looks like one without templates, unless those
-        // are stored in keys.
-        let may_lack_marks =
-            version.starts_with("0.4.") && to_json(self).len() >= LEGACY_FULL_BYTES;
-
-        self.hooks.iter().filter(move |hook| {
-            let may_have_templates =
-                hook.lacks_inputs || may_lack_marks || !hook.source_keys.is_empty();
+    /// Lists the state hooks whose template settings may have been dropped.
+    pub fn list_lacking_inputs(&self) -> impl Iterator<Item = &Item> {
+        self.hooks.iter().filter(|hook| {
+            let may_have_templates = hook.lacks_inputs || !hook.source_keys.is_empty();
             hook.progress.is_some() && hook.inputs.is_none() && may_have_templates
         })
     }

@@ -11,11 +11,11 @@ mod failure;
 mod hook_source;
 pub mod inputs;
 pub mod instance;
-pub mod legacy;
 mod limits;
 mod local;
 mod notices;
 pub mod own;
+pub mod phrases;
 mod redirect;
 pub mod table;
 pub mod view;
@@ -121,9 +121,6 @@ const LAST_REPORTED: &str = "last reported: ";
 /// response between members.
 pub const ITEMS_BYTES_MAX: usize = 512 << 10;
 
-/// The same limit in daemons before 0.5.0, which refuse a much larger report or status.
-pub const LEGACY_ITEMS_BYTES_MAX: usize = 32 << 10;
-
 /// The maximum length of a name or key in a report.
 const NAME_BYTES_MAX: usize = 253;
 
@@ -173,19 +170,17 @@ pub struct Item {
     /// The keys that store a hook's templates. A v3 key is prefixed with `v3:`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub source_keys: Vec<String>,
-    /// The settings that determine how a hook renders its templates. Releases older than 0.4.0 omit
-    /// them.
+    /// The settings that determine how a hook renders its templates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inputs: Option<inputs::TemplateInputs>,
-    /// Whether `inputs` did not fit into the report. Releases older than 0.5.0 do not say so.
+    /// Whether `inputs` did not fit into the report.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_inputs: bool,
     /// Whether the service's health check is failing. Set only while the service is drained or
     /// withdrawn.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub is_failing: Option<bool>,
-    /// The keyspace (v2 or v3) of a service's key. `None` if the announcer or the daemon runs
-    /// release 0.2.0.
+    /// The keyspace (v2 or v3) of a service's key. `None` for any other item.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub api: Option<Api>,
     /// The minimum time that load balancers get to apply a change of the service's key
@@ -196,19 +191,17 @@ pub struct Item {
     /// True during `stop_delay`, and while the announcer waits for their hooks.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_settling: bool,
-    /// The details that a service's announcer reports. Announcers and daemons older than 0.4.0 omit
-    /// them.
+    /// The details that a service's announcer reports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub announcer: Option<AnnouncerFacts>,
     /// The hook's watched keys and last applied index. Set only for a hook that announcers wait
     /// for, such as a load balancer's hook.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub follower: Option<FollowerFacts>,
-    /// The watched keys and the progress of a state hook. `None` if the hook's process or the
-    /// daemon runs a release older than 0.4.0.
+    /// The watched keys and the progress of a state hook. `None` for any other item.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub progress: Option<HookProgress>,
-    /// The steps that a state hook is running. Hosts before 0.6.0 omit them.
+    /// The steps that a state hook is running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub activity: Option<Activity>,
     /// The last failure of a state hook.
@@ -387,7 +380,7 @@ impl Item {
             .announcer
             .as_ref()
             .is_some_and(|facts| facts.is_refused);
-        if !is_refused && !legacy::tells_of_refused_announcer(self) {
+        if !is_refused {
             return None;
         }
 

@@ -46,8 +46,7 @@ pub struct HeardReport {
     pub report: Arc<Report>,
     /// The time since the host's last report or heartbeat.
     pub age: Duration,
-    /// Whether the sender authenticated as the host that the report names. `None` if the report was
-    /// relayed by a member older than 0.4.0.
+    /// Whether the sender authenticated as the host that the report names. `None` if that is unknown.
     pub is_proven: Option<bool>,
 }
 
@@ -62,11 +61,11 @@ pub(super) struct Entry {
     /// The report with its digest. `None` marks a tombstone, left when the host was removed from
     /// the table.
     pub(super) report: Option<(u64, Arc<Report>)>,
-    /// Whether the sender authenticated as the host that the report describes. `None` if the report
-    /// was relayed by a member older than 0.4.0.
+    /// Whether the sender authenticated as the host that the report describes. `None` if that is
+    /// unknown.
     is_proven: Option<bool>,
-    /// Whether the report is known to be as its host has sent it. A member before 0.5.0, or one with
-    /// a full table, cuts a report without changing its digest.
+    /// Whether the report is known to be as its host has sent it. A member with a full table
+    /// cuts a report without changing its digest.
     is_whole: bool,
     bytes: usize,
 }
@@ -281,12 +280,8 @@ impl Table {
             }
 
             let is_same = local.digest() == shared.digest;
-            // A member older than 0.4.0 can drop unknown fields when it relays a report, without
-            // changing the digest. If the local report came from such a member (`is_proven` is
-            // `None`), replace it even though the digests match.
-            let adds_fields = local.is_proven.is_none() && shared.is_proven.is_some();
             let adds_items = !local.is_whole && shared.is_whole;
-            let completes_local = is_same && (adds_fields || adds_items);
+            let completes_local = is_same && adds_items;
             if completes_local {
                 heard = heard.max(local.heard);
             } else if is_same || local.heard >= heard {

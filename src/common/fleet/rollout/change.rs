@@ -1,15 +1,11 @@
 //! The requests that change rollouts and drains, with their limits and the reasons for refusing
 //! them.
-//!
-//! Do not change the limits. At cluster versions 4 and 5, members check them while applying the
-//! Raft log, so replaying an old log with different limits could give a different state.
 
 use serde::{Deserialize, Serialize};
 
 use super::instances::KEYS_MAX;
 use super::{
-    Cause, Group, HookFacts, OUTPUT_BYTES_MAX, RebootRequest, Request, RestartRequest, RolloutStep,
-    StepOrigin,
+    Cause, Group, HookFacts, RebootRequest, Request, RestartRequest, RolloutStep, StepOrigin,
 };
 
 /// The maximum number of hooks that take part in rollouts, summed over all hosts. The same limit
@@ -45,30 +41,28 @@ pub enum FleetRequest {
     Pause {
         group: Group,
         is_paused: bool,
-        /// Whether the caller is root. `None` if a member of release 0.4.0 has received the request.
-        is_root: Option<bool>,
+        /// Whether the caller is root.
+        is_root: bool,
     },
-    /// Needs cluster version 7.
     Restart(RestartRequest),
 }
 
-/// A request to change the replicated state of rollouts, drains and reboots. Below cluster version
-/// 6, the request itself is written to the Raft log. From version 6 on, the leader's decision is
-/// written instead.
+/// A request to change the replicated state of rollouts, drains and reboots. The leader decides on it,
+/// and writes the resulting records to the Raft log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[expect(
     clippy::large_enum_variant,
-    reason = "a log entry boxes the whole change"
+    reason = "a `FleetRequest` boxes the whole change"
 )]
 pub enum Change {
     Step {
         group: Group,
         host: String,
-        /// The ID of the daemon process that sent the request. Set from cluster version 5 on.
+        /// The ID of the daemon process that sent the request.
         instance: Option<u64>,
         request: Request,
-        /// The time and sender details added by the receiving member. Set from cluster version 5 on.
+        /// The time and sender details added by the receiving member.
         origin: Option<StepOrigin>,
     },
     Resume {
@@ -86,8 +80,8 @@ pub enum Change {
         cause: Cause,
         reason: Option<String>,
         seen: u64,
-        /// The keys of the services that the host announces. `None` if the cluster version is below
-        /// 5, or if the caller is not authenticated as the host.
+        /// The keys of the services that the host announces. `None` if the caller is not
+        /// authenticated as the host.
         services: Option<Vec<String>>,
     },
     /// Removes a host from all rollouts, and ends its drains.
@@ -106,50 +100,11 @@ pub enum Change {
     },
     /// Asks the hosts of a rollout to reread their hook files and keys, and confirm that they are up to date.
     Probe(Group),
-    /// Records that the services of a host are back after a drain.
-    Return {
-        host: String,
-        seen: u64,
-    },
-    /// Adds `services` to the service keys that are recorded for a drained host. Only cluster
-    /// version 5 needs this request, because later versions detect a host's services automatically.
-    NoteServices {
-        host: String,
-        services: Vec<String>,
-    },
-}
-
-impl Change {
-    pub fn needs_version_5(&self) -> bool {
-        match self {
-            Self::Step {
-                instance,
-                origin,
-                request,
-                ..
-            } => {
-                instance.is_some()
-                    || origin.is_some()
-                    || matches!(request.step, RolloutStep::Unable { .. })
-            }
-            Self::Drain { services, .. } => services.is_some(),
-            Self::Resume { .. } | Self::Release { .. } | Self::Forget(_) => false,
-            Self::Reboot(_)
-            | Self::ReleaseHost { .. }
-            | Self::Probe(_)
-            | Self::Return { .. }
-            | Self::NoteServices { .. } => true,
-        }
-    }
 }
 
 /// The reason why a rollout, drain or reboot request is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    #[error(
-        "rollouts and drains need cluster version 4: upgrade all members, then see etcdctl cluster-version"
-    )]
-    Unsupported,
     #[error("{0} must have 1 to {1} bytes, and no control characters")]
     InvalidName(&'static str, usize),
     #[error("a reason must have at most {REASON_MAX} characters")]
@@ -172,11 +127,7 @@ pub enum Refusal {
          if one has died in its turn, also run etcdctl rollout release {0}"
     )]
     Copied(String),
-    #[error(
-        "this request needs cluster version 5: upgrade all members, then see etcdctl cluster-version"
-    )]
-    OldVersion,
-    #[error("a step may name {KEYS_MAX} keys, and have {OUTPUT_BYTES_MAX} bytes of output")]
+    #[error("a step may name {KEYS_MAX} keys")]
     LargeStep,
     #[error(
         "root on {0} has registered this hook, so no other user may act for it: run it as root, or end the registration by removing its `rollout` once"
@@ -213,7 +164,7 @@ pub fn check_step(group: &Group, host: &str, request: &Request) -> Result<(), Re
 }
 
 fn check_hook(hook: &HookFacts) -> Result<(), Refusal> {
-    if hook.keys.len() > KEYS_MAX || hook.output.len() > OUTPUT_BYTES_MAX {
+    if hook.keys.len() > KEYS_MAX {
         return Err(Refusal::LargeStep);
     }
 

@@ -33,8 +33,7 @@ pub struct ChangeQueue {
     pub earlier_jobs: usize,
     /// The ID of the last change of any keys. A job passes it as the `after` of its apply.
     pub last_change: Option<u64>,
-    /// Whether `after` is checked when the log entry is applied, as it is from cluster version 7
-    /// on. Otherwise it only excludes the jobs that use the same member.
+    /// Whether `after` is checked when the log entry is applied. Only a cluster that is too old says no.
     pub is_exclusive: bool,
 }
 

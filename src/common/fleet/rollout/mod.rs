@@ -22,12 +22,11 @@
 //! - `outcome`: the result of a key change.
 //! - `restart`: the request to run a hook's command without a change.
 //! - `change_queue`: the open key changes that a guarded change waits for.
-//! - `state`: the records from cluster version 6 on. Their rules are in
+//! - `state`: the replicated records. Their rules are in
 //!   `oxetcd_rollout::coordinator`, which runs on the leader.
 //! - `history`, `presence`: the coordinator's view of past key changes, and of announced services.
 //! - `placement`: the hosts to which a site assigns each service.
 //! - `untried`: the steps that an edit of a hook makes necessary.
-//! - `legacy`: the records and rules of cluster versions 4 and 5.
 //! - `instances`: the grouping of announced keys into services.
 //! - `semaphore`: the value of the reboot lock.
 //! - `advice`: the `etcdctl` commands that messages suggest.
@@ -39,7 +38,6 @@ pub mod change;
 mod change_queue;
 pub mod history;
 pub mod instances;
-pub mod legacy;
 pub mod order;
 mod outcome;
 pub mod overview;

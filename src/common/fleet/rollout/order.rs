@@ -125,7 +125,7 @@ pub struct Clearance {
     /// The first index of the failed change whose automatic undo takes a site's service from the host.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub undone_since: Option<u64>,
-    /// The same for a manual undo. Hosts before release 0.6.0 take that for an ordinary removal.
+    /// The same for a manual undo.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub manually_undone_since: Option<u64>,
 }

@@ -100,7 +100,7 @@ pub enum HookStage {
     Drained,
     Silent,
     Removed,
-    /// The host does not report the hook's progress, for example because it runs an older release.
+    /// The host does not report the hook's progress, because its release is too old.
     Unchecked,
 }
 
@@ -157,14 +157,14 @@ pub struct ChangeProgress {
     /// query is about one change instead of prefixes.
     pub in_progress: Vec<u64>,
     /// The unfinished hooks, without those that have applied the last change below the queried
-    /// prefixes. `None` if the query is about one change, or if the member runs release 0.4.0.
+    /// prefixes. `None` if the query is about one change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lagging: Option<Vec<HookResult>>,
     /// The services of sites that have never applied their last change, or are leaving. Unlike
     /// `lagging`, it omits a hook that only checks its files again, as after a boot.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub behind: Vec<HookResult>,
-    /// The ID of the last change of any keys, or 0 if the member runs release 0.4.0.
+    /// The ID of the last change of any keys.
     pub last_change: u64,
     /// The present index of the keyspace. Set only if the query is about prefixes.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -14,15 +14,14 @@ pub struct Overview {
     pub revision: u64,
     pub rollouts: Vec<ListedRollout>,
     pub drains: Vec<Drain>,
-    /// Whether rollout turns and reboots share one queue. True from cluster version 5 on.
+    /// Always true. Programs of 0.8.0 would otherwise expect no queue for turns and reboots.
     #[serde(default, rename = "hasRule")]
     pub has_shared_queue: bool,
     #[serde(default)]
     pub out: Vec<ListedOut>,
     #[serde(default)]
     pub reboots: Vec<ListedReboot>,
-    /// Whether the leader schedules rollouts and reboots from the observed health of services. True
-    /// from cluster version 6 on.
+    /// Always true, except in the response of a cluster that is too old for this release.
     #[serde(default)]
     pub has_coordinator: bool,
     /// The known service instances, including those that are currently down.
@@ -63,8 +62,7 @@ pub struct ListedOut {
 pub struct ListedReboot {
     pub host: String,
     pub waits_for: Option<Obstacle>,
-    /// The reason why the reboot is waiting, in more detail than `waits_for`. Always `None` below
-    /// cluster version 6.
+    /// The reason why the reboot is waiting, in more detail than `waits_for`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blocker: Option<ListedBlocker>,
 }
@@ -124,10 +122,10 @@ pub struct ListedHalt {
     #[serde(default)]
     pub resume_command: String,
     /// The possible causes of the halt, such as a key change or an edited hook file. `None` if the
-    /// halt has ended, or if the cluster version is below 6.
+    /// halt has ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub suspects: Option<Vec<Suspect>>,
-    /// Whether an undo of the latest suspected change is no remedy. Members before 0.5.0 never set it.
+    /// Whether an undo of the latest suspected change is no remedy.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_undo_futile: bool,
 }
@@ -146,8 +144,7 @@ pub struct ListedHost {
     pub reason: Option<String>,
     pub recursive: bool,
     pub waits_for: Option<Obstacle>,
-    /// The reason why the host is waiting, in more detail than `waits_for`. Set only from cluster
-    /// version 6 on.
+    /// The reason why the host is waiting, in more detail than `waits_for`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blocker: Option<ListedBlocker>,
     /// The reason why the rollout continues although this host has failed.
@@ -164,10 +161,6 @@ pub struct ListedHost {
     /// Whether an operator has drained the host.
     #[serde(default)]
     pub is_drained: bool,
-    /// Whether the host's last rollout request omitted the hook's settings. That happens if the
-    /// host runs release 0.2.0, or if the request was made below cluster version 5.
-    #[serde(default)]
-    pub lacks_rule: bool,
     #[serde(default)]
     pub is_proven: bool,
     #[serde(default)]
@@ -211,7 +204,7 @@ pub struct OwnRecords {
     /// reboots. The keys have no `v3:` prefix or leading slash (see `to_service_keys`).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub needs_followers: Vec<String>,
-    /// Whether rollout turns and reboots share one queue. True from cluster version 5 on.
+    /// Always true. Programs of 0.8.0 would otherwise expect no queue for turns and reboots.
     #[serde(default, rename = "hasRule")]
     pub has_shared_queue: bool,
 }

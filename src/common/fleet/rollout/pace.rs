@@ -4,8 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The way in which a site's service shares its turns. A hand-written hook has none, and neither has a
-/// host before release 0.6.0.
+/// The way in which a site's service shares its turns. A hand-written hook has none.
 ///
 /// With a pace, a host that is already down holds no turn of the healthy ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

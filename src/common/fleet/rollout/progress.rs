@@ -13,8 +13,7 @@ use super::state::FollowerName;
 pub const UNREPORTED: &str = "(unreported)";
 
 /// The remedy for a report that lacks statuses.
-pub const INCOMPLETE_REPORT_ADVICE: &str =
-    "upgrade that host and the members, or give the host fewer hooks";
+pub const INCOMPLETE_REPORT_ADVICE: &str = "give the host fewer hooks";
 
 /// The progress of a state hook in applying its keys, measured in v2 indexes or v3 revisions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -103,7 +102,7 @@ pub struct HookFailure {
     /// The number that orders this failure among the hook's rollout steps: the value of
     /// `Request::seen` when the failure was last the hook's current result.
     ///
-    /// `None` if the cluster has answered no step of this process, or if the host runs release 0.4.0.
+    /// `None` if the cluster has answered no step of this process.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seen: Option<u64>,
 }

@@ -42,14 +42,9 @@ pub struct HookFacts {
     /// The type of the failure that the request reports.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cause: Option<FailureCause>,
-    /// The name of the failed step. It is shown, and stands in for `cause` before release 0.7.0.
+    /// The name of the failed step, for display.
     pub failed_step: String,
-    /// The last output lines of the failed step, as sent by hosts on release 0.3.0.
-    ///
-    /// Newer hosts send `step_output` instead, because a 0.3.0 member would write this field to the
-    /// Raft log, including any secrets.
-    pub output: String,
-    /// The failed step's output, as sent by hosts newer than 0.3.0. It may contain secrets, so the
+    /// The failed step's output. It may contain secrets, so the
     /// receiving member keeps it only in memory, and clears this field before the request reaches
     /// the Raft log.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -59,10 +54,7 @@ pub struct HookFacts {
     pub affected: Option<Vec<String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub min_healthy: Option<MinHealthy>,
-    /// Whether `verify` was already failing. It stands in for `baseline` before release 0.7.0.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub was_failing: Option<bool>,
-    /// Whether the hook has a command. Releases before 0.5.0 do not send it, and cannot restart.
+    /// Whether the hook has a command. Without one, it cannot restart.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub has_command: Option<bool>,
     /// The ID of the last restart that has passed on the host.
@@ -74,7 +66,7 @@ pub struct HookFacts {
     /// Whether the pending change of a site's service interrupts none of its units.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub only_reloads: bool,
-    /// The value of `HookProgress::is_edited` at this step. Releases before 0.5.0 do not send it.
+    /// The value of `HookProgress::is_edited` at this step.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub is_edited: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -173,7 +165,7 @@ pub struct QueueStatus {
     /// `None` in long-poll responses, because polling needs no permission to read the keys.
     pub last_good: Option<View>,
     /// Information from the cluster that the hook needs during its turn, such as which services it
-    /// may withdraw. Meaningful only during a turn. `None` below cluster version 6.
+    /// may withdraw. Meaningful only during a turn.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub terms: Option<TurnTerms>,
     /// The digest of the last key values that all hosts applied successfully. A rollback restores
@@ -182,11 +174,11 @@ pub struct QueueStatus {
     /// `None` in long-poll responses, because polling needs no permission to read the keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proven: Option<String>,
-    /// Whether a service went down after the host applied its change. `None` below cluster version
-    /// 6, or if the status comes from a release that lacks this field.
+    /// Whether a service went down after the host applied its change. `None` for a reboot, and for a hook
+    /// that is not registered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub has_lost_service: Option<bool>,
-    /// Whether the cluster has recorded a `min-healthy` for the hook. Members before 0.5.0 drop it.
+    /// Whether the cluster has recorded a `min-healthy` for the hook.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_minimum: bool,
     /// The ID of the restart that the host has yet to report. A new restart also changes `probe`.
@@ -199,7 +191,6 @@ pub struct QueueStatus {
 #[serde(default, rename_all = "camelCase")]
 pub struct TurnTerms {
     /// Whether the cluster knows of the host's turn. If not, the other fields have their defaults.
-    /// Members before 0.8.0 do not send it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_granted: bool,
     /// The services that the hook is allowed to withdraw, because another instance can take over
@@ -237,7 +228,7 @@ pub struct TurnTerms {
     pub follows_canary: bool,
 }
 
-/// The reason why a turn, a reboot or a drain must wait. Sent from cluster version 6 on. It uses
+/// The reason why a turn, a reboot or a drain must wait. It uses
 /// strings instead of an enum, so that older clients can display reasons that are added later.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]

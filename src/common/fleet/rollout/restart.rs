@@ -30,10 +30,6 @@ pub struct HostRestart {
     pub is_done: bool,
 }
 
-impl RestartRequest {
-    pub const OLD_CLUSTER: &str = "a restart needs cluster version 7: upgrade all members, then run etcdctl cluster-version raise";
-}
-
 impl Restart {
     /// The action of a restart's record in the history. The record's message is the restart's ID.
     pub const ACTION: &str = "restart";

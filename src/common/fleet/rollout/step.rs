@@ -96,7 +96,7 @@ pub enum RolloutStep {
         is_new: bool,
     },
     /// Reports that the host cannot start the change. This ends the host's turn, but does not halt
-    /// the rollout. Needs cluster version 5.
+    /// the rollout.
     Unable { view: View, reason: String },
     /// Unregisters the host from the rollout.
     Leave,
@@ -133,7 +133,7 @@ pub struct Request {
     pub at_once: u32,
     pub recursive: bool,
     pub step: RolloutStep,
-    /// The description of the hook and its host. Hosts on release 0.2.0 do not send it. It is named
+    /// The description of the hook and its host. A host that leaves need not send it. It is named
     /// `facts` in JSON, where `hook` is already taken by the hook's name.
     #[serde(rename = "facts", default, skip_serializing_if = "Option::is_none")]
     pub hook: Option<HookFacts>,
@@ -183,7 +183,7 @@ pub enum Cause {
 pub struct DrainCommand {
     pub cause: Cause,
     pub reason: Option<String>,
-    /// The parameters for the cluster's reboot queue (cluster version 5 or later). A request with a
+    /// The parameters for the cluster's reboot queue . A request with a
     /// `reason` adds the host to the queue, and a request without one removes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub queue: Option<RebootQueueing>,
@@ -199,12 +199,12 @@ pub struct Response {
     /// its next request.
     pub revision: u64,
     pub verdict: Verdict,
-    /// The requester's status in the rollout queue. `None` below cluster version 5, or if the
-    /// requester runs release 0.2.0.
+    /// The requester's status in the rollout queue. `None` for an operator's command, and for a client's
+    /// hook, which takes no turns.
     #[serde(rename = "news", default, skip_serializing_if = "Option::is_none")]
     pub queue_status: Option<QueueStatus>,
-    /// The exact reason why the sender must wait. `verdict` gives only an approximate reason, in a
-    /// form that older clients understand.
+    /// The exact reason why the sender must wait. `verdict` gives only the kind of
+    /// obstacle, on which a host acts.
     ///
     /// If a drain or override was accepted although it causes an outage, this field describes the
     /// outage instead.
@@ -297,22 +297,6 @@ impl Obstacle {
                 Some(format_command("rollout release", &[host], &[]))
             }
             Self::Halted { .. } | Self::Recursive { .. } | Self::Rebooting | Self::Drained => None,
-        }
-    }
-
-    /// Converts this obstacle to the closest variant that a host running oxetcd 0.2.0 can parse.
-    /// `own` is that host's name.
-    pub fn into_released(self, own: &str) -> Self {
-        if !matches!(
-            self,
-            Self::Out { .. } | Self::LastInstance { .. } | Self::Drained
-        ) {
-            return self;
-        }
-
-        Self::Busy {
-            host: self.host().unwrap_or(own).to_owned(),
-            namesake: false,
         }
     }
 }

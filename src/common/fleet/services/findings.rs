@@ -10,7 +10,7 @@ use super::facts::{Condition, Contact, HookState, HostFacts, InstanceFacts, Serv
 use super::primary::explain_missing_primary;
 use super::view::{Advice, Finding};
 use crate::report::Level;
-use crate::report::legacy::tells_of_foreign_file;
+use crate::report::phrases::tells_of_foreign_file;
 use crate::report::view::format_age;
 use crate::rollout::advice::{
     format_command, format_host_command, format_resume, format_undo, format_unpause, format_wait,

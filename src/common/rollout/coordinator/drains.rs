@@ -42,8 +42,7 @@ pub(super) fn set_drain(
         }
         Cause::Operator => Queue::new(state, &|directory| evidence.list_keys(directory))
             .check_drain(evidence, host, drain.is_forced),
-        // Release 0.2.0 does not support the reboot queue, so its hosts send a drain request when
-        // they want to reboot.
+        // A plain drain for a reboot gets no place in the queue, so it is admitted now or refused.
         Cause::Reboot => {
             let answer = admit_reboot(state, evidence, drain, true);
             // Remove the queue entry that `admit_reboot` adds as a side effect.

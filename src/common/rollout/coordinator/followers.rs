@@ -10,7 +10,7 @@ use super::observations::{Evidence, ObservedFollower, ObservedHost};
 use super::timers::{Timer, Timers};
 
 /// The time for which a stopped or silent follower delays withdrawals.
-pub const FOLLOWER_GRACE: Duration = Duration::from_secs(60);
+const FOLLOWER_GRACE: Duration = Duration::from_secs(60);
 
 /// The age up to which a report is no sign that its host has lost the cluster. Heartbeats are at
 /// most 2 s apart.

@@ -139,7 +139,6 @@ impl Queue<'_> {
                 .find(|(out, _)| *out == host)
                 .map(|(_, cause)| cause),
             is_drained: self.state.has_drain(host, Cause::Operator),
-            lacks_rule: participant.hook.file.is_none(),
             is_proven: participant.hook.trust.is_trusted(),
             has_never_passed: participant.hook.is_new,
             confirmed: participant.confirmed,

@@ -15,7 +15,6 @@
 //! why a host is waiting.
 
 mod changes;
-mod compat;
 mod completion;
 mod drains;
 mod failures;
@@ -47,9 +46,7 @@ use std::time::Duration;
 
 pub use self::changes::{
     Departure, FleetHooks, OrderRequest, ProgressRequest, Survey, list_halt_suspects,
-    restrict_query,
 };
-pub use self::followers::FOLLOWER_GRACE;
 pub use self::hook_reports::{HookReports, ReportedHook, ReportedHooks, ReportedSite};
 use self::observations::Evidence;
 pub use self::observations::{Observations, ObservedFollower, ObservedHost, ObservedService};
@@ -320,10 +317,6 @@ fn carry_out_change(
             let revision = state.next_revision();
             state.rollouts.get_mut(group).ok_or(Refusal::Unknown)?.probe = revision;
         }
-
-        // Ignore these requests, which are left over from cluster version 5. From version 6 on, the
-        // coordinator detects by itself which services a host has, and when they are back up.
-        Change::Return { .. } | Change::NoteServices { .. } => {}
     }
 
     Ok(Answer::accepted())

@@ -16,7 +16,7 @@ pub(super) fn set_pause(
     state: &mut FleetState,
     group: &Group,
     is_paused: bool,
-    is_root: Option<bool>,
+    is_root: bool,
     time: u64,
 ) -> Result<(), Refusal> {
     let rollout = state.rollouts.get_mut(group).ok_or(Refusal::Unknown)?;
@@ -27,11 +27,11 @@ pub(super) fn set_pause(
             undo: None,
             is_of_root: false,
         });
-        pause.is_of_root |= is_root == Some(true);
+        pause.is_of_root |= is_root;
         return Ok(());
     }
 
-    if is_root == Some(false) && rollout.pause.is_some_and(|pause| pause.is_of_root) {
+    if !is_root && rollout.pause.is_some_and(|pause| pause.is_of_root) {
         return Err(Refusal::PausedByRoot);
     }
     rollout.pause = None;

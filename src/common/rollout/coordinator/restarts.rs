@@ -87,7 +87,7 @@ fn find_objection(group: &Group, rollout: &Rollout) -> Option<String> {
     let old = name_hosts(None);
     if !old.is_empty() {
         return Some(format!(
-            "the hook service on {old} is older than 0.5.0; upgrade it and restart etcd-hooks, or run etcdctl host forget for a host that is gone"
+            "the hook service on {old} has not said whether it has a `command`; upgrade it and restart etcd-hooks, or run etcdctl host forget for a host that is gone"
         ));
     }
 

@@ -12,7 +12,6 @@ use oxetcd_fleet::rollout::{
     Verdict, View,
 };
 
-use super::compat::{lacks_baseline, read_facts};
 use super::failures::{FailureReport, had_own_crash_loop, record_failure};
 use super::observations::Evidence;
 use super::primary;
@@ -54,7 +53,7 @@ pub(super) fn take_step(state: &mut FleetState, step: &HostRequest<'_>) -> Resul
         unregister(state, group, host);
         return Ok(Answer::accepted());
     };
-    let facts = read_facts(state, step.evidence, (host, group), request);
+    let facts = request.hook.clone().unwrap_or_default();
     if let Some(answer) = follow_stage(state, step, facts.stage) {
         return Ok(answer);
     }
@@ -68,7 +67,7 @@ pub(super) fn take_step(state: &mut FleetState, step: &HostRequest<'_>) -> Resul
     if let RolloutStep::Ask { is_overdue, .. } = request.step {
         answer = admit(state, step.evidence, (host, Some(group)), is_overdue);
         if answer.verdict == Verdict::Accepted {
-            grant(state, step, view, &facts);
+            grant(state, step, view);
             set_first_stage(state, step, &facts);
         }
     }
@@ -381,7 +380,7 @@ fn enqueue(
 
 /// Lets a host begin the change that it has requested. The host gets a turn, unless it has no
 /// running service to disrupt.
-fn grant(state: &mut FleetState, step: &HostRequest<'_>, view: &View, facts: &HookFacts) {
+fn grant(state: &mut FleetState, step: &HostRequest<'_>, view: &View) {
     let &HostRequest { group, host, .. } = step;
     let Some(mut participant) = state.participant(host, group).cloned() else {
         return;
@@ -402,8 +401,6 @@ fn grant(state: &mut FleetState, step: &HostRequest<'_>, view: &View, facts: &Ho
         note_peers(state, step.evidence, host);
         let affected = state.affected_instances(host, &participant.hook);
         let is_repair = is_repair(state, &state.rollouts[group], host, &participant);
-        let may_be_crashing = lacks_baseline(step.request)
-            && had_own_crash_loop(state, step.evidence, (host, group), facts);
         Some(Turn {
             revision: state.next_revision(),
             holder: step.daemon,
@@ -411,7 +408,7 @@ fn grant(state: &mut FleetState, step: &HostRequest<'_>, view: &View, facts: &Ho
             availability: if is_repair {
                 Availability::Down
             } else {
-                rate_before_turn(state, step, &participant, may_be_crashing)
+                rate_before_turn(state, step, &participant)
             },
             working: affected
                 .filter(|(_, instance)| instance.health.may_be_working())
@@ -451,7 +448,6 @@ fn rate_before_turn(
     state: &FleetState,
     step: &HostRequest<'_>,
     participant: &Participant,
-    may_be_crashing: bool,
 ) -> Availability {
     let &HostRequest { group, host, .. } = step;
     let has_own_fault = participant.is_broken() && participant.set_aside().is_some();
@@ -480,8 +476,7 @@ fn rate_before_turn(
     // crash-looping. The hook then runs `verify` before the change, so that an existing fault is
     // not blamed on the change.
     let availability = state.availability(host, &participant.hook);
-    let has_just_recovered =
-        may_be_crashing || participant.is_losing_service() || participant.has_failed_repair();
+    let has_just_recovered = participant.is_losing_service() || participant.has_failed_repair();
     if availability == Availability::Up && has_just_recovered {
         return Availability::Degraded;
     }

@@ -440,7 +440,7 @@ fn other_hosts_wait_until_the_chosen_one_has_passed_or_is_silent() {
 #[test]
 fn a_new_leader_waits_for_a_sites_host_before_it_counts_as_silent() {
     for has_site in [true, false] {
-        let mut site = Site::new(6, "");
+        let mut site = Site::new("");
         site.pass_shop("a", 1, 1);
         if has_site {
             site.hook_reports

@@ -1,4 +1,4 @@
-//! Failures that coincide with other events: which of them count against a change, from cluster version 6 on.
+//! Failures that coincide with other events: which of them count against a change.
 
 use oxetcd_fleet::rollout::presence::AnnouncerState::{self, Announced, Down};
 use oxetcd_fleet::rollout::state::FollowerName;
@@ -26,12 +26,19 @@ fn report_primary(site: &mut Site, host: &str, state: AnnouncerState) {
 
 #[test]
 fn a_failed_announcer_does_not_excuse_a_verify_that_passed_before_the_change() {
-    for (was_failing, halts) in [(Some(false), true), (Some(true), false), (None, false)] {
+    for (health, halts) in [
+        (EarlierHealth::Passing, true),
+        (EarlierHealth::Failing, false),
+        (EarlierHealth::Unknown, false),
+    ] {
         let mut site = backends("a b");
         site.report("a", Down);
-        site.facts.was_failing = was_failing;
+        site.facts.baseline = Some(Baseline {
+            health,
+            restarts: 0,
+        });
         site.fail("a", 2, Phase::RolledBack);
-        assert_eq!(site.is_halted(), halts, "{was_failing:?}");
+        assert_eq!(site.is_halted(), halts, "{health:?}");
     }
 }
 
@@ -41,7 +48,7 @@ fn a_host_without_an_announcer_is_excused_only_while_its_own_fault_lasts() {
         (Phase::Failed, Condition::Unfinished, false),
         (Phase::RolledBack, Condition::Working, true),
     ] {
-        let mut site = Site::new(6, "a b");
+        let mut site = Site::new("a b");
         site.update("a", 2);
         site.fail("a", (3, "1"), phase);
         assert!(!site.is_halted(), "the values have worked before");
@@ -189,17 +196,17 @@ fn a_broken_host_that_is_announced_does_not_wait_for_a_turn_that_waits_for_it() 
 
 #[test]
 fn a_host_that_died_before_the_upgrade_counts_also_without_any_record() {
-    let mut site = Site::new(5, "");
+    let mut site = Site::before_migration();
     site.report("a", Announced);
     site.report("b", Announced);
     site.switch_off("b");
-    site.raise_version();
+    site.is_migrating = false;
     assert!(site.reboot("a").starts_with("b is silent"));
 }
 
 #[test]
 fn announcers_that_cannot_reach_their_daemon_are_known_by_their_keys() {
-    let mut site = Site::new(6, "a b");
+    let mut site = Site::new("a b");
     for host in ["a", "b"] {
         site.reports
             .insert(host.to_owned(), ObservedHost::default());
@@ -289,14 +296,9 @@ fn an_edit_that_restarts_nothing_does_not_end_the_halt_for_a_lost_service() {
 
 #[test]
 fn two_former_primaries_from_before_the_upgrade_can_take_over_from_each_other() {
-    let mut site = Site::new(5, "a/wide b/wide c/wide");
-    site.announce("c", "web");
-    for host in ["a", "b"] {
-        site.announce(host, "web");
-        assert_eq!(site.ask(&format!("{host}/wide"), 2), "ok");
-    }
-    site.announced.clear();
-    site.raise_version();
+    let mut site = Site::before_migration();
+    // The hosts a and b are in their turns, and no instance is announced.
+    site.load_migrated("two-turns");
 
     site.report("b", Down);
     site.report("a", Announced);
@@ -313,7 +315,10 @@ fn a_forgotten_host_whose_service_was_down_does_not_halt_the_values_of_the_fleet
     site.report("a", Down);
     site.apply(&Change::Forget("a".to_owned()));
 
-    site.facts.was_failing = Some(true);
+    site.facts.baseline = Some(Baseline {
+        health: EarlierHealth::Failing,
+        restarts: 0,
+    });
     site.fail("a", 1, Phase::RolledBack);
     assert!(!site.is_halted());
 }
@@ -346,7 +351,7 @@ fn a_host_that_returns_its_turn_is_observed_during_the_undo() {
 /// Returns two hosts with the web service, whose hook `app` comes after the hook `conf` on `c`.
 /// `app` watches the keys of the next change only if `is_changed`.
 fn with_predecessor(is_changed: bool) -> Site {
-    let mut site = Site::new(6, "c/conf");
+    let mut site = Site::new("c/conf");
     let mut own_group = group("app");
     if !is_changed {
         "/elsewhere".clone_into(&mut own_group.key);

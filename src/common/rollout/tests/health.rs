@@ -1,4 +1,4 @@
-//! The rules that depend on observed health, from cluster version 6 on.
+//! The rules that depend on observed health.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ const A_HAS_LOST: &str = "a has lost /services/web/a since it applied the change
 
 /// Returns hosts that have served together for a while.
 pub(super) fn backends(hosts: &'static str) -> Site {
-    let mut site = Site::new(6, hosts);
+    let mut site = Site::new(hosts);
     for host in hosts.split(' ') {
         site.report(host, Announced);
     }
@@ -129,7 +129,7 @@ fn only_a_deliberate_stop_or_the_shutdown_of_an_ephemeral_instance_is_forgotten(
 
 #[test]
 fn a_primary_that_moves_is_not_redundant() {
-    let mut site = Site::new(6, "a b");
+    let mut site = Site::new("a b");
     site.report("a", Announced);
     site.report("b", Down);
 
@@ -204,7 +204,7 @@ fn a_hook_without_affected_services_ignores_a_dead_peer() {
 
 #[test]
 fn at_once_applies_only_after_a_host_has_passed() {
-    let mut site = Site::new(6, "a/wide b/wide c/wide");
+    let mut site = Site::new("a/wide b/wide c/wide");
     assert_eq!(site.ask("a/wide", 2), "ok");
     assert_eq!(
         site.ask("b/wide", 2),
@@ -402,7 +402,7 @@ fn two_interrupted_hosts_do_not_wait_for_each_other() {
 
 #[test]
 fn a_primary_that_moves_twice_before_its_keys_expire_is_not_redundant() {
-    let mut site = Site::new(6, "a b c");
+    let mut site = Site::new("a b c");
     site.report("a", Announced);
 
     for (dead, successor) in [("a", "b"), ("b", "c")] {
@@ -420,11 +420,11 @@ fn a_primary_that_moves_twice_before_its_keys_expire_is_not_redundant() {
 
 #[test]
 fn a_primary_that_was_dead_at_the_raise_may_come_back_as_a_replica() {
-    let mut site = Site::new(5, "a b");
+    let mut site = Site::before_migration();
     site.report("b", Announced);
     site.switch_off("b");
     site.report("a", Announced);
-    site.raise_version();
+    site.load_migrated("settled");
     site.wait(20);
     assert_eq!(site.ask("a", 2), B_IS_SILENT);
 
@@ -434,7 +434,7 @@ fn a_primary_that_was_dead_at_the_raise_may_come_back_as_a_replica() {
 
 #[test]
 fn a_release_keeps_the_record_of_a_takeover() {
-    let mut site = Site::new(6, "a b");
+    let mut site = Site::new("a b");
     site.report("a", Announced);
     assert_eq!(site.ask("a", 2), "ok");
     site.report("a", Down);
@@ -447,7 +447,7 @@ fn a_release_keeps_the_record_of_a_takeover() {
 
 #[test]
 fn an_edit_that_arrives_during_a_turn_is_still_untried() {
-    let mut site = Site::new(6, "a/wide b/wide c/wide");
+    let mut site = Site::new("a/wide b/wide c/wide");
     assert_eq!(site.ask("a/wide", 2), "ok");
     site.file("edited").pass("a/wide", 2);
 
@@ -460,7 +460,7 @@ fn an_edit_that_arrives_during_a_turn_is_still_untried() {
 
 #[test]
 fn a_former_primary_that_still_has_its_key_at_its_turn_owes_no_return() {
-    let mut site = Site::new(6, "a b");
+    let mut site = Site::new("a b");
     site.report("a", Announced);
     site.report("a", Suspect);
     site.report("b", Announced);
@@ -487,7 +487,7 @@ fn a_repair_does_not_wait_for_a_resumed_host_that_has_the_last_instance() {
 
 #[test]
 fn a_down_host_that_returns_and_fails_again_with_the_change_does_not_excuse_it() {
-    let mut site = Site::new(6, "a/wide b/wide");
+    let mut site = Site::new("a/wide b/wide");
     site.report("a", Announced);
     site.report("b", Announced);
     site.wait(10);
@@ -519,10 +519,8 @@ fn a_retry_that_passes_leaves_the_halt_with_a_host_that_has_lost_its_service() {
 
 #[test]
 fn the_output_of_a_migrated_halt_is_removed_when_the_halt_ends() {
-    let mut site = Site::new(5, "a b");
-    site.facts.output = "hunter2".to_owned();
-    site.fail("a", 2, Phase::RolledBack);
-    site.raise_version();
+    let mut site = Site::before_migration();
+    site.load_migrated("halt-with-output");
 
     let has_output = |site: &Site| {
         site.table
@@ -620,7 +618,7 @@ fn a_withdrawal_is_not_confirmed_while_a_follower_fails_beside_a_healthy_peer() 
 
 #[test]
 fn a_host_that_a_halt_sends_into_its_rollback_is_no_substitute() {
-    let mut site = Site::new(6, "a/wide b/wide c/wide");
+    let mut site = Site::new("a/wide b/wide c/wide");
     for host in ["a", "b", "c"] {
         site.report(host, Announced);
     }
@@ -659,7 +657,7 @@ fn a_second_edit_has_its_own_canary_among_hosts_with_equal_files() {
         ("first-for-b", "first-for-c", "ok"),
         ("second", "second", waits),
     ] {
-        let mut site = Site::new(6, "a/wide b/wide c/wide");
+        let mut site = Site::new("a/wide b/wide c/wide");
         assert_eq!(site.send("a/wide", request("first")), "ok");
         site.send("b/wide", request(on_b));
         site.send(

@@ -8,7 +8,7 @@ use crate::coordinator::{Coordinator, Queue};
 
 /// Returns hosts whose hook sets `minimum` for the service that they have run for a while.
 fn members(hooks: &'static str, minimum: MinHealthy) -> Site {
-    let mut site = Site::new(6, "");
+    let mut site = Site::new("");
     site.facts.min_healthy = Some(minimum);
     site.facts.affected = Some(vec!["web".to_owned()]);
     for hook in hooks.split(' ') {

@@ -1,4 +1,4 @@
-//! The rules, case by case. A case runs against every cluster version that it applies to.
+//! The rules, case by case.
 
 mod assignments;
 mod blame;

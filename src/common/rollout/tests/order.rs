@@ -1,13 +1,12 @@
 //! The order among hooks that `after` defines.
 
-use oxetcd_base::cluster::ClusterVersion;
 use oxetcd_fleet::hook_source::HookSource;
 use oxetcd_fleet::rollout::history::{KeyChange, ValueChange};
 use oxetcd_fleet::rollout::order::{Clearance, OrderQuery};
 use oxetcd_fleet::rollout::progress::HookFailure;
 
 use super::site::*;
-use crate::coordinator::{FleetHooks, OrderRequest, Queue, ReportedHook, restrict_query};
+use crate::coordinator::{FleetHooks, OrderRequest, Queue, ReportedHook};
 
 const TLS_ON_A: &str = "it comes after the hook tls, which has not yet passed on a";
 const TLS_ON_B: &str = "it comes after the hook tls, which has not yet passed on b";
@@ -22,7 +21,7 @@ struct Fleet {
 impl Fleet {
     /// Creates hooks from words such as `a/web<tls`: the hook `web` on the host `a`, after `tls`.
     fn new(hooks: &str, has_rollout: bool) -> Self {
-        let mut site = Site::new(6, "");
+        let mut site = Site::new("");
         for word in hooks.split_whitespace() {
             let parts = Vec::from_iter(word.split(['/', '<']).map(String::from));
             let group = group(&parts[1]);
@@ -451,15 +450,12 @@ fn a_hook_does_not_wait_for_a_turn_that_waits_for_it() {
 }
 
 #[test]
-fn the_holder_of_a_turn_returns_it_only_at_cluster_version_9() {
-    for (version, returns_turn) in [(ClusterVersion::V8, false), (ClusterVersion::V9, true)] {
+fn the_holder_of_a_turn_returns_it_only_if_it_offers_to() {
+    for returns_turn in [false, true] {
         let mut fleet = Fleet::new("a/tls a/web<tls", true);
         fleet.change_all(None);
         assert_eq!(fleet.site.ask("a/web", 2), "ok");
-        let offer_turn = |query: &mut OrderQuery| {
-            query.can_return_turn = true;
-            restrict_query(query, version);
-        };
+        let offer_turn = |query: &mut OrderQuery| query.can_return_turn = returns_turn;
 
         let clearance = fleet.ask_with("a/web", offer_turn);
         assert_eq!(clearance.wait.is_some(), returns_turn);

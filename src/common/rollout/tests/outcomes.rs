@@ -29,7 +29,7 @@ impl Site {
 
 #[test]
 fn a_rollback_keeps_a_change_that_has_succeeded_during_the_next_one() {
-    let mut site = Site::new(6, "a b");
+    let mut site = Site::new("a b");
     let first = site.write("port", 2);
     site.update("a", 2);
     assert_eq!(site.ask("b", 2), "ok");
@@ -50,7 +50,7 @@ fn a_rollback_keeps_a_change_that_has_succeeded_during_the_next_one() {
 
 #[test]
 fn neither_of_two_suspects_is_undone() {
-    let mut site = Site::new(6, "a b");
+    let mut site = Site::new("a b");
     let changes = [site.write("port", 2), site.write("threads", 3)];
     site.fail("a", 3, Phase::RolledBack);
 
@@ -60,7 +60,7 @@ fn neither_of_two_suspects_is_undone() {
 
 #[test]
 fn a_restart_of_a_hook_does_not_clear_a_change_of_suspicion() {
-    let mut site = Site::new(6, "a b");
+    let mut site = Site::new("a b");
     site.reports
         .entry("b".to_owned())
         .or_default()
@@ -81,7 +81,7 @@ fn a_restart_of_a_hook_does_not_clear_a_change_of_suspicion() {
 
 #[test]
 fn a_change_does_not_wait_for_ever_for_a_host_without_a_report() {
-    let mut site = Site::new(6, "a b");
+    let mut site = Site::new("a b");
     let change = site.write("port", 2);
     site.update("a", 2);
 
@@ -93,7 +93,7 @@ fn a_change_does_not_wait_for_ever_for_a_host_without_a_report() {
 
 #[test]
 fn a_service_that_dies_while_another_hook_is_pending_fails_the_change() {
-    let mut site = Site::new(6, "a b/other");
+    let mut site = Site::new("a b/other");
     site.report("a", AnnouncerState::Announced);
     site.report("c", AnnouncerState::Announced);
     site.wait(30);
@@ -130,9 +130,9 @@ fn a_pause_lets_the_running_turn_finish_and_grants_no_other() {
     let pause = |is_paused| FleetRequest::Pause {
         group: group("app"),
         is_paused,
-        is_root: Some(true),
+        is_root: true,
     };
-    let mut site = Site::new(6, "a b");
+    let mut site = Site::new("a b");
     let change = site.write("port", 2);
     assert_eq!(site.ask("a", 2), "ok");
 
@@ -149,7 +149,7 @@ fn a_pause_lets_the_running_turn_finish_and_grants_no_other() {
 
 #[test]
 fn a_host_that_fails_with_good_values_too_does_not_halt_the_next_change() {
-    let mut site = Site::new(6, "a b");
+    let mut site = Site::new("a b");
     site.fail("b", 2, Phase::RolledBack);
     site.fail("b", (3, "1"), Phase::Failed);
 
@@ -165,7 +165,7 @@ fn a_host_that_fails_with_good_values_too_does_not_halt_the_next_change() {
 
 #[test]
 fn a_change_that_a_stopped_hook_has_failed_is_no_suspect_of_the_next_failure() {
-    let mut site = Site::new(6, "a b");
+    let mut site = Site::new("a b");
     site.reports
         .entry("b".to_owned())
         .or_default()
@@ -183,7 +183,7 @@ fn a_change_that_a_stopped_hook_has_failed_is_no_suspect_of_the_next_failure() {
 
 #[test]
 fn a_new_host_with_the_last_good_values_does_not_delay_the_outcome_of_a_halted_change() {
-    let mut site = Site::new(6, "a b");
+    let mut site = Site::new("a b");
     site.fail("a", 2, Phase::RolledBack);
     assert_eq!(site.send("c", ask(1.to_view(), Condition::New)), "ok");
 
@@ -440,7 +440,7 @@ fn list_open(site: &Site, key: &str) -> Vec<OpenState> {
 #[test]
 fn a_change_is_open_for_all_keys_of_its_hook_from_its_write_to_its_end() {
     let key = format!("{}/threads", group("app").key);
-    let mut site = Site::new(6, "a b");
+    let mut site = Site::new("a b");
     site.write("port", 2);
     assert_eq!(list_open(&site, &key), [OpenState::Waiting]);
 
@@ -480,7 +480,7 @@ fn a_temporary_key_that_the_failed_host_has_read_is_a_suspect_unless_it_is_an_an
         (&*flag, 4, true),
         ("/services/db/c", 2, true),
     ] {
-        let mut site = Site::new(6, "a b");
+        let mut site = Site::new("a b");
         site.facts.keys.push("/services/db".to_owned());
         site.history.temporary.insert(key.to_owned(), index);
         let change = site.write("port", 3);
@@ -499,7 +499,7 @@ fn set_omissions(site: &mut Site, host: &str, has_omissions: bool) {
 #[test]
 fn an_incomplete_report_fails_a_change_without_undoing_it() {
     for is_incomplete_before in [true, false] {
-        let mut site = Site::new(6, "a");
+        let mut site = Site::new("a");
         set_omissions(&mut site, "full", is_incomplete_before);
         let change = site.write("port", 2);
         site.wait(1);
@@ -521,7 +521,7 @@ fn an_incomplete_report_fails_a_change_without_undoing_it() {
 fn an_incomplete_report_fails_no_change_that_its_host_cannot_read() {
     let app = group("app");
     for (prefix, outcome) in [(app.key.as_str(), "failed"), ("/other/", "succeeded")] {
-        let mut site = Site::new(6, "a");
+        let mut site = Site::new("a");
         set_omissions(&mut site, "full", true);
         let report = site.hook_reports.hosts.get_mut("full").expect("a report");
         report.readable_prefixes = Some(vec![(app.api, prefix.to_owned())]);
@@ -536,7 +536,7 @@ fn an_incomplete_report_fails_no_change_that_its_host_cannot_read() {
 #[test]
 fn a_change_is_not_undone_if_an_omitted_status_may_hide_a_local_edit() {
     for is_edited in [None, Some(false)] {
-        let mut site = Site::new(6, "a");
+        let mut site = Site::new("a");
         set_omissions(&mut site, "a", true);
         site.facts.is_edited = is_edited;
 
@@ -550,7 +550,7 @@ fn a_change_is_not_undone_if_an_omitted_status_may_hide_a_local_edit() {
 
 #[test]
 fn a_change_waits_for_a_hook_that_only_a_later_report_has_room_for() {
-    let mut site = Site::new(6, "a");
+    let mut site = Site::new("a");
     set_omissions(&mut site, "full", true);
     let change = site.write("port", 2);
     site.update("a", 2);
@@ -574,7 +574,7 @@ fn a_change_waits_for_a_hook_that_only_a_later_report_has_room_for() {
 
 #[test]
 fn a_success_with_keys_that_a_restore_has_lost_completes_no_change() {
-    let mut site = Site::new(6, "a");
+    let mut site = Site::new("a");
     let change = site.write("port", 2);
     site.wait(1);
     site.recover(100, 100);
@@ -588,7 +588,7 @@ fn a_success_with_keys_that_a_restore_has_lost_completes_no_change() {
 
 #[test]
 fn a_restored_halt_is_not_blamed_on_the_last_change_in_the_backup() {
-    let mut site = Site::new(6, "a");
+    let mut site = Site::new("a");
     site.fail("a", 2, Phase::RolledBack);
     let correction = site.write("port", 3);
     site.recover(100, 100);

@@ -5,8 +5,8 @@ use oxetcd_fleet::rollout::presence::AnnouncerState::Down;
 use super::health::backends;
 use super::site::*;
 
-/// Makes these hooks report as release 0.5.0 does.
-fn upgrade(mut site: Site, hooks: &str) -> Site {
+/// Makes these hooks report that they have a command.
+fn with_command(mut site: Site, hooks: &str) -> Site {
     site.facts.has_command = Some(true);
     for hook in hooks.split(' ') {
         site.pass(hook, 1);
@@ -15,7 +15,7 @@ fn upgrade(mut site: Site, hooks: &str) -> Site {
 }
 
 fn start(hooks: &str) -> Site {
-    upgrade(Site::new(6, hooks), hooks)
+    with_command(Site::new(hooks), hooks)
 }
 
 fn restart(site: &mut Site, id: &str) -> String {
@@ -79,7 +79,7 @@ fn the_first_failure_halts_although_the_values_are_known_to_be_good() {
 
 #[test]
 fn a_down_host_goes_first_and_the_last_healthy_instance_stays_up() {
-    let mut site = upgrade(backends("a b c"), "a b c");
+    let mut site = with_command(backends("a b c"), "a b c");
     site.report("c", Down);
     restart(&mut site, "x");
     assert_eq!(site.ask("a", 1), "c goes first");
@@ -90,10 +90,10 @@ fn a_down_host_goes_first_and_the_last_healthy_instance_stays_up() {
 
 #[test]
 fn hosts_that_cannot_restart_are_named() {
-    let mut site = upgrade(Site::new(6, "a b c"), "b");
-    assert!(restart(&mut site, "x").contains("on a, c is older than 0.5.0"));
+    let mut site = with_command(Site::new("a b c"), "b");
+    assert!(restart(&mut site, "x").contains("on a, c has not said whether"));
 
-    site = upgrade(site, "a");
+    site = with_command(site, "a");
     site.facts.has_command = Some(false);
     site.pass("c", 1);
     assert!(restart(&mut site, "x").contains("no `command` on c"));
@@ -102,7 +102,7 @@ fn hosts_that_cannot_restart_are_named() {
 
 #[test]
 fn a_service_that_dies_after_its_restart_halts_a_slow_host_while_another_is_outdated() {
-    let mut site = upgrade(backends("a b c d"), "a b c d");
+    let mut site = with_command(backends("a b c d"), "a b c d");
     site.switch_off("d");
     for host in ["a", "b", "c"] {
         site.update(host, 2);

@@ -49,11 +49,11 @@ fn failing(index: u64, seen: Option<u64>) -> HookProgress {
 
 #[test]
 fn a_reported_failure_does_not_outlast_a_later_success() {
-    // The report is numbered, comes from release 0.4.0, or has a number from before a restore.
+    // The report is numbered, has no number, or has a number from before a restore.
     for seen in [Some(2), None, Some(1000)] {
         // The host passes with the same keys at a retry, or with corrected ones.
         for passed in [2, 3] {
-            let mut site = Site::new(6, "a");
+            let mut site = Site::new("a");
             site.fail("a", 2, Phase::Rejected);
             site.report_progress(failing(2, seen));
             site.update("a", passed);
@@ -69,7 +69,7 @@ fn a_reported_failure_does_not_outlast_a_later_success() {
 
 #[test]
 fn a_reported_failure_counts_if_it_follows_the_last_step() {
-    let mut site = Site::new(6, "a");
+    let mut site = Site::new("a");
     site.update("a", 2);
     site.report_progress(failing(2, Some(site.revision())));
     assert_eq!(site.present_stage(2), HookStage::Failed);
@@ -79,7 +79,7 @@ fn a_reported_failure_counts_if_it_follows_the_last_step() {
 fn the_edits_of_the_failed_attempt_decide_the_undo() {
     for is_edited in [false, true] {
         for is_in_step in [false, true] {
-            let mut site = Site::new(6, "a");
+            let mut site = Site::new("a");
             site.report_progress(HookProgress {
                 applied: 1,
                 is_edited: !is_edited,
@@ -104,7 +104,7 @@ fn the_edits_of_the_failed_attempt_decide_the_undo() {
 
 #[test]
 fn a_failure_just_before_a_reboot_is_undone_afterwards() {
-    let mut site = Site::new(6, "");
+    let mut site = Site::new("");
     assert_eq!(site.reboot("a"), "ok");
     let change = site.write("port", 2);
     site.report_progress(failing(2, None));
@@ -117,7 +117,7 @@ fn a_failure_just_before_a_reboot_is_undone_afterwards() {
 
 #[test]
 fn a_change_waits_for_the_retry_that_a_resume_allows() {
-    let mut site = Site::new(6, "a");
+    let mut site = Site::new("a");
     site.fail("a", 2, Phase::Rejected);
     let change = site.write("port", 3);
     site.fail("a", 3, Phase::Rejected);
@@ -130,7 +130,7 @@ fn a_change_waits_for_the_retry_that_a_resume_allows() {
 
 #[test]
 fn a_change_that_is_repeated_before_any_host_sees_its_undo_is_undone_again() {
-    let mut site = Site::new(6, "a b");
+    let mut site = Site::new("a b");
     let first = site.write("port", 2);
     site.fail("a", 2, Phase::RolledBack);
 
@@ -149,7 +149,7 @@ fn a_change_that_is_repeated_before_any_host_sees_its_undo_is_undone_again() {
 
 #[test]
 fn a_late_report_of_an_undone_failure_does_not_excuse_the_next_change() {
-    let mut site = Site::new(6, "a b");
+    let mut site = Site::new("a b");
     let first = site.write("port", 2);
     site.fail("a", 2, Phase::Rejected);
 
@@ -174,7 +174,7 @@ fn a_late_report_of_an_undone_failure_does_not_excuse_the_next_change() {
 #[test]
 fn a_host_that_needs_a_repair_gets_no_grace_unless_its_report_predates_the_change() {
     for (needs_repair_at, has_grace) in [(Some(2), false), (Some(1), true), (None, true)] {
-        let mut site = Site::new(6, "a b");
+        let mut site = Site::new("a b");
         let change = site.write("port", 2);
         site.update("b", 2);
         site.wait(30);

@@ -13,7 +13,7 @@ const KEPT: &str = "/hooks/green/app";
 
 /// Returns two healthy hosts. `a` takes its hook from `DELETED`, and `b` from `key` or a local file.
 fn two_hosts(key: Option<&str>) -> Site {
-    let mut site = Site::new(6, "");
+    let mut site = Site::new("");
     for (host, key) in [("a", Some(DELETED)), ("b", key)] {
         site.facts.keys = Vec::from_iter(key.map(String::from));
         site.pass(host, 1);

@@ -123,7 +123,7 @@ fn a_loss_just_after_a_promotion_gets_its_own_time() {
 
 #[test]
 fn a_key_from_before_a_crash_does_not_hide_a_takeover() {
-    let mut site = Site::new(6, "a b");
+    let mut site = Site::new("a b");
     site.report("a", Announced);
     assert_eq!(site.ask("a", 2), "ok");
 
@@ -139,15 +139,15 @@ fn a_key_from_before_a_crash_does_not_hide_a_takeover() {
 fn a_service_that_is_missing_after_a_turn_of_version_5_halts_the_rollout() {
     // With one other instance it may be a takeover, but it may also be the last of two backends.
     for announcing in ["b", "b c"] {
-        let mut site = Site::new(5, "a b c");
+        let mut site = Site::before_migration();
         site.report("a", Announced);
-        assert_eq!(site.ask("a", 2), "ok");
         site.report("a", Down);
         for host in announcing.split(' ') {
             site.report(host, Announced);
         }
 
-        site.raise_version();
+        // The host a is in its turn, and had announced its service before.
+        site.load_migrated("one-turn");
         site.wait(1);
         assert!(site.table.state().own("a").taken_over.is_empty());
 
@@ -160,7 +160,7 @@ fn a_service_that_is_missing_after_a_turn_of_version_5_halts_the_rollout() {
 
 #[test]
 fn a_primary_that_is_released_in_its_turn_learns_of_a_later_takeover() {
-    let mut site = Site::new(6, "a b");
+    let mut site = Site::new("a b");
     site.report("a", Announced);
     assert_eq!(site.ask("a", 2), "ok");
     site.report("a", Down);

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use oxetcd_fleet::rollout::legacy::Records;
 use oxetcd_fleet::rollout::presence::{Announcement, AnnouncerState};
 use oxetcd_fleet::rollout::state::{FollowerName, RecordTable};
+use oxetcd_testing::REPOSITORY;
 
 use crate::coordinator::{
     Coordinator, HookReports, Observations, ObservedHost, ObservedService, Queue,
@@ -16,11 +16,9 @@ pub(super) use oxetcd_fleet::rollout::*;
 
 pub(super) const HALTED: &str = "the change failed on a (exit 1)";
 
-/// The records of one cluster version, with the circumstances of the next steps.
+/// The records, with the circumstances of the next steps.
 #[derive(Default)]
 pub(super) struct Site {
-    pub(super) version: u8,
-    records: Records,
     pub(super) table: RecordTable,
     pub(super) coordinator: Coordinator,
     seconds: u64,
@@ -36,13 +34,10 @@ pub(super) struct Site {
     pub(super) facts: HookFacts,
     pub(super) trust: StepTrust,
     pub(super) is_overdue: bool,
+    /// Whether the stored data is not migrated yet, so that time passes without a coordinator.
+    pub(super) is_migrating: bool,
     /// The explanation that came with the last verdict.
     pub(super) blocker: ListedBlocker,
-}
-
-/// Returns a site of each cluster version from `oldest` on, in which these hooks have applied the values 1.
-pub(super) fn sites(oldest: u8, hooks: &str) -> impl Iterator<Item = Site> {
-    (oldest..=6).map(move |version| Site::new(version, hooks))
 }
 
 pub(super) fn group(hook: &str) -> Group {
@@ -88,10 +83,17 @@ impl<T: AsRef<str> + Copy> Keys for (u64, T) {
 }
 
 impl Site {
-    pub(super) fn new(version: u8, hooks: &str) -> Self {
-        println!("cluster version {version}");
+    /// Returns a site whose coordinator begins only after [`Self::load_migrated`].
+    pub(super) fn before_migration() -> Self {
+        Self {
+            is_migrating: true,
+            ..Self::new("")
+        }
+    }
+
+    /// Returns a site in which these hooks have applied the values 1.
+    pub(super) fn new(hooks: &str) -> Self {
         let mut site = Self {
-            version,
             trust: StepTrust::Open,
             ..Self::default()
         };
@@ -106,9 +108,6 @@ impl Site {
     }
 
     pub(super) fn overview(&self) -> Overview {
-        if self.version < 6 {
-            return self.records.overview();
-        }
         Queue::new(self.table.state(), &|_| {
             self.announced.values().cloned().collect()
         })
@@ -164,7 +163,9 @@ impl Site {
     pub(super) fn wait(&mut self, seconds: u64) {
         for _ in 0..seconds {
             self.seconds += 1;
-            self.decide(None);
+            if !self.is_migrating {
+                self.decide(None);
+            }
         }
     }
 
@@ -174,25 +175,29 @@ impl Site {
         self
     }
 
-    pub(super) fn raise_version(&mut self) {
-        self.table = self.records.migrate();
-        self.version = 6;
+    /// Replaces the records by those that a migration from cluster version 5 has produced. The first line of the
+    /// fixture has the revision, and each further line the name and the document of one record.
+    pub(super) fn load_migrated(&mut self, fixture: &str) {
+        let file = format!("{REPOSITORY}/tests/data/migrated-rollouts/{fixture}.txt");
+        let text = std::fs::read_to_string(file).expect("the fixture");
+        let mut lines = text.lines();
+        let revision = lines.next().expect("a line").parse().expect("a revision");
+        let documents = lines.map(|line| {
+            let (name, document) = line.split_once(' ').expect("a record");
+            (name.to_owned(), document.to_owned())
+        });
+
+        self.table = RecordTable::load(revision, documents);
+        self.is_migrating = false;
         assert_eq!(self.table.find_unreadable(), None);
     }
 
     pub(super) fn recover(&mut self, v2_index: u64, v3_revision: u64) {
-        self.records.recover(v2_index, v3_revision);
         self.table.recover(v2_index, v3_revision);
     }
 
     pub(super) fn apply(&mut self, change: &Change) -> String {
-        describe(match self.version {
-            4 => self.records.apply(change),
-            5 => self
-                .records
-                .apply_ruled(change, &|_| self.announced.values().cloned().collect()),
-            _ => return self.decide(Some(&FleetRequest::Change(Box::new(change.clone())))),
-        })
+        self.decide(Some(&FleetRequest::Change(Box::new(change.clone()))))
     }
 
     pub(super) fn decide(&mut self, request: Option<&FleetRequest>) -> String {
@@ -385,12 +390,9 @@ impl Site {
         self.announced.remove(host);
     }
 
-    pub(super) fn come_back(&mut self, host: &str) {
+    pub(super) fn free_reboot_lock(&mut self) {
         self.reboot_lock_holder = None;
-        self.apply(&Change::Return {
-            host: host.to_owned(),
-            seen: self.revision(),
-        });
+        self.decide(None);
     }
 
     fn origin(&self, host: &str) -> StepOrigin {

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use oxetcd_fleet::rollout::state::{RecordTable, RecordUpdate};
+use oxetcd_fleet::rollout::state::RecordUpdate;
 
 use super::site::*;
 
@@ -24,7 +24,7 @@ fn write(site: &mut Site, name: &str, document: &Value) {
 
 #[test]
 fn the_fields_and_records_of_a_later_release_survive_a_decision() {
-    let mut site = Site::new(6, "a");
+    let mut site = Site::new("a");
     let mut document = read(&site, HOST_A);
     document["later"] = json!(1);
     document["hook"]["later"] = json!([2]);
@@ -43,20 +43,16 @@ fn the_fields_and_records_of_a_later_release_survive_a_decision() {
 
 #[test]
 fn a_record_in_an_unknown_state_is_reported() {
-    let mut site = Site::new(6, "a");
+    let mut site = Site::new("a");
     write(&mut site, HOST_A, &json!({"state": {"kind": "later"}}));
     assert_eq!(site.table.find_unreadable(), Some(HOST_A));
 }
 
 #[test]
 fn a_turn_a_halt_and_a_drain_survive_the_migration_a_snapshot_and_a_rename() {
-    let mut site = Site::new(5, "a b c/db d/db e");
-    site.fail("a", 2, Phase::RolledBack);
-    assert_eq!(site.ask("c/db", 2), "ok");
-    site.drain("e", Cause::Operator, true);
-
-    site.raise_version();
-    site.table = RecordTable::load(site.revision(), site.table.documents().clone());
+    // The change has failed on a, c has the turn of the hook db, and e is drained.
+    let mut site = Site::before_migration();
+    site.load_migrated("halt-turn-and-drain");
     assert_eq!(site.ask("b", 2), HALTED);
     for (old, new) in [("a", "x"), ("c", "y"), ("e", "z")] {
         site.table.rename(old, new);

@@ -4,7 +4,7 @@
 //! that: its file has values from other changes too, and its site has services that it does not
 //! touch. [`decide`] turns the job's observations into a verdict, or names the observation that it
 //! lacks. The client makes that observation, records it, and asks again. So the rules run in the
-//! client, and work with the members of earlier releases.
+//! client.
 //!
 //! - `job` says what a command waits for, and `observations` holds what it has seen so far.
 //! - `rules` decides the verdict of a job.

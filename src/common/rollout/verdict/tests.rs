@@ -156,7 +156,7 @@ fn a_job_waits_for_a_concurrent_change_but_not_for_the_next_job() {
 
 #[test]
 fn a_lagging_hook_must_catch_up_once_and_gets_time_to_retry() {
-    // These responses have no `lagging`, like those of release 0.4.0.
+    // These responses have no `lagging`, so all their hooks count.
     let start = json!({"hooks": hooks("h1:waiting h2:waiting h3:waiting")});
     let mut seen = begin(Goal::File, Some(5), start);
     seen.record_change(5, succeeded());

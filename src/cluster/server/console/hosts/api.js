@@ -40,12 +40,11 @@ import { createRecorded, readRecorded } from '../recorded.js';
  * @property {boolean} hasTurn
  * @property {string | null} reason
  * @property {boolean} [isDrained]
- * @property {boolean} [lacksRule]
  * @property {string | null} [file] The digest of its hook file.
  * @property {{kind: string, host?: string, cause?: {kind: string}} | null} [waitsFor]
  * @property {string | null} [waitReason]
  * @property {string | null} [overrideCommand]
- * @property {Blocker} [blocker] The exact cause of its wait, from cluster version 6 on.
+ * @property {Blocker} [blocker] The exact cause of its wait.
  * @property {string} [setAside] The reason why the rollout continues although this host has failed.
  * @property {{reason: string, isFinal: boolean}} [serviceFault]
  * @typedef {object} Halt

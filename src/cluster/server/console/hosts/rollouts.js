@@ -117,13 +117,12 @@ function showChange(change, isHalted) {
 
 /** @type {(host: import('./api.js').Registration, files: unknown[], byName: Map<string, Host>) => import('./elements.js').Content[]} */
 function listDetails(host, files, byName) {
-  const { reason, file, lacksRule } = host;
+  const { reason, file } = host;
   const lines = [
     reason,
     ...describeFault(host),
     ...describeWait(host, byName),
     file && files.length > 1 && `hook file ${files.indexOf(file) + 1} of ${files.length}`,
-    lacksRule && 'Its hook lacks the rule of 0.3.0: its turn may end before the service is back.',
   ];
   return lines.flatMap((line) => line || []);
 }

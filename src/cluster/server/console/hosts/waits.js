@@ -23,7 +23,7 @@ export function describeWait({ blocker, waitsFor, waitReason, overrideCommand },
   if (blocker?.kind === 'set-aside') return [blocker.command && createAdvice('To try again after a repair', blocker.command)];
   if (blocker) return describeBlocker(blocker);
 
-  // Below cluster version 6, only a release ends a wait. Releasing a host that is at work would take two hosts out.
+  // Without a blocker, only a release ends a wait. Releasing a host that is at work would take two hosts out.
   const isSilent = byName.get(waitsFor.host ?? '')?.state === 'silent';
   const needsOperator = isSilent || ['broken', 'drained'].includes(waitsFor.cause?.kind ?? '');
   return [waitReason ?? null, needsOperator && overrideCommand ? createAdvice('To go on anyway', overrideCommand) : null];

@@ -15,7 +15,7 @@ import { describe, fromHash, fromRange, toHash, toRange } from './place.js';
 
 /**
  * @typedef {import('./place.js').Place} Place
- * @typedef {{enabled: boolean, edit: boolean, mayRead: {key: string, rangeEnd: string}[]}} Status
+ * @typedef {{edit: boolean, mayRead: {key: string, rangeEnd: string}[]}} Status
  */
 
 /** The shortest time between two reads of the page, in milliseconds. */
@@ -23,9 +23,6 @@ const REFRESH_MIN = 300;
 
 /** The interval of reading leases, which have no watch, and of retrying after an error, in seconds. */
 const POLL_INTERVAL = 3;
-
-const DISABLED = 'The v3 API is off, because the cluster version is below 3. When all members run this release, '
-  + 'turn it on with "etcdctl cluster-version raise".';
 
 /**
  * Returns a place without its open key or lease.
@@ -179,11 +176,6 @@ export class V3View {
 
   /** @type {(place: Place, status: Status) => Promise<void>} */
   async #load(place, status) {
-    if (!status.enabled) {
-      this.#actions.connection('off');
-      showMessage(part('notice'), DISABLED);
-      return;
-    }
     const [list, panel] = await Promise.allSettled([this.#listing.load(), this.#panel.load()]);
     if (place !== this.#place) return;
     if (list.status === 'rejected') {

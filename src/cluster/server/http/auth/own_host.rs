@@ -52,7 +52,7 @@ pub(in crate::http) fn identify<B>(
     }
     if let Some(host) = request.extensions().get::<EnrolledHost>() {
         return match api.service.find_host(host.identity.key) {
-            // 0.2.0 admitted a member under the name of a host, and a restore can give it one.
+            // In stored data, or after a restore, a member can have the name of a host.
             Ok((name, _)) if api.service.is_member_name(&name) => Err(Denied::OtherHost(name)),
             Ok((name, _)) => Ok(name),
             Err(error) => Err(Denied::Enrolment(error.to_string())),

@@ -45,7 +45,7 @@ pub(crate) async fn identify(
         caller = enrolled::identify_host(&head.extensions, headers).map_or(caller, Ok);
     }
     match caller {
-        Ok(Principal::Anonymous) if service.admits_certified_names() => {
+        Ok(Principal::Anonymous) => {
             let certificate = source
                 .certificate()
                 .filter(|_| !caller::is_via_proxy(headers));

@@ -71,7 +71,7 @@ struct CertificateHolder {
 #[derive(Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct V3Status {
-    /// Whether the cluster version allows the v3 API.
+    /// Always true. A console of 0.8.0 would otherwise hide the v3 keys.
     enabled: bool,
     edit: bool,
     may_read: Vec<EncodedRange>,
@@ -173,10 +173,9 @@ fn find_certificate_holder(api: &ApiState, caller: &Principal) -> Option<Certifi
 
 fn v3_status(api: &ApiState, caller: &Principal, may_edit: bool) -> V3Status {
     let view = api.service.applied();
-    let enabled = view.store.has_v3();
     let Ok(rights) = view.store.rights(caller) else {
         return V3Status {
-            enabled,
+            enabled: true,
             ..V3Status::default()
         };
     };
@@ -194,7 +193,7 @@ fn v3_status(api: &ApiState, caller: &Principal, may_edit: bool) -> V3Status {
     may_read.dedup();
     let may_write = rights.is_all() || rights.granted(Permission::Write).next().is_some();
     V3Status {
-        enabled,
+        enabled: true,
         edit: may_edit && may_write,
         may_read,
     }

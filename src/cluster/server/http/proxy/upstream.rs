@@ -43,7 +43,7 @@ pub(crate) struct Route {
     pub(crate) cluster: String,
     /// The client addresses. All requests go to the first while it works, so that callers read their own writes.
     pub(crate) members: Vec<Address>,
-    /// A number that changes with the members' URLs and CAs; none at a member before 0.4.0.
+    /// A number that changes with the members' URLs and CAs; none until a member has been polled.
     pub(crate) members_digest: Option<u64>,
     /// The reason for which requests are expected to fail.
     pub(crate) fault: Option<String>,

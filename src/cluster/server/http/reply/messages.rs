@@ -97,7 +97,6 @@ pub(in crate::http) fn refused_host(error: &HostError) -> Reply {
         | E::Unprotected
         | E::NotReplaceable(_)
         | E::ValidToken(..)
-        | E::RevocationNotKept(_)
         | E::Refused(
             R::NotManaged
             | R::Member(_)
@@ -153,9 +152,6 @@ pub(in crate::http) fn refused_record(error: &RecordError) -> Reply {
         E::Unavailable(refused) => return refused_message(*refused),
         E::Denied => return denied_message(&Denied::Credentials),
         E::Postponed(_) => StatusCode::SERVICE_UNAVAILABLE,
-        E::NoCoordinator | E::Refused(R::Unsupported | R::OldVersion) => {
-            StatusCode::NOT_IMPLEMENTED
-        }
         E::Invalid(_)
         | E::Refused(R::InvalidName(..) | R::LongReason | R::InvalidStep | R::LargeStep) => {
             StatusCode::BAD_REQUEST

@@ -40,7 +40,7 @@ pub(crate) fn list(api: &ApiState) -> Reply {
     reply::json(out.freeze())
 }
 
-/// Lists the fields that describe the membership of cluster version 4, without those that are empty or false.
+/// Lists the fields that describe the membership, without those that are empty or false.
 fn list_additions(store: &Store) -> Vec<(&'static str, Value)> {
     let unstarted = store.unused_permits().map(|permit| {
         json!({"id": permit.id.to_short(), "name": permit.name, "peerURLs": permit.peer_urls})

@@ -58,7 +58,7 @@ pub(in crate::http) async fn renew_own(
         Ok(json) => json,
         Err(rejection) => return reply::rejected(rejection, api.index()),
     };
-    // A worker of an earlier release forwards this path.
+    // Only an announcer on this host may use this path.
     if !own_host::is_local(source, request.headers()) {
         return reply::not_found();
     }
@@ -82,11 +82,6 @@ impl RenewingCaller {
 }
 
 async fn commit(service: Arc<Service>, caller: RenewingCaller, renewals: Vec<Renewal>) -> Reply {
-    // Respond as a member of an earlier release does, which could not apply the entry.
-    if !service.has_shared_renewals() {
-        return reply::not_found();
-    }
-
     let renewing = service.renew_keys(&caller.principal, renewals, caller.hides_v2);
     match renewing.await {
         Ok(results) => reply::json(to_json(&results)),

@@ -43,10 +43,6 @@ use crate::server::managed::read_token;
 /// intervals, another host may take the worker's name.
 const INTERVAL: Duration = Duration::from_secs(15);
 
-/// The interval at which a worker confirms its enrolment with a member older than 0.4.0. It is
-/// short because these requests are the only way to learn of new CAs from such a member.
-const OLD_MEMBER_INTERVAL: Duration = Duration::from_secs(5);
-
 /// The retry interval for confirming a worker's enrolment, while the members refuse the worker or
 /// are unreachable.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -227,13 +223,9 @@ impl Enrolment {
 
             tokio::time::sleep(RETRY_INTERVAL / 2 + jitter(RETRY_INTERVAL / 2)).await;
             if is_done {
-                let interval = match route.members_digest {
-                    Some(_) => INTERVAL,
-                    None => OLD_MEMBER_INTERVAL,
-                };
                 let is_due = |new: &Route| new.fault.is_some() || *new != route;
                 let _ = timeout(
-                    interval.saturating_sub(RETRY_INTERVAL),
+                    INTERVAL.saturating_sub(RETRY_INTERVAL),
                     routes.wait_for(is_due),
                 )
                 .await;

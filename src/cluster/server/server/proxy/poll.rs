@@ -35,20 +35,18 @@ pub(super) struct Polled {
     pub(super) listed: Vec<Address>,
     pub(super) ports: Vec<RegisteredPort>,
     /// A digest of all members' URLs and CAs, so that the worker refetches the member list only
-    /// when it has changed. `None` if the polled member is older than 0.4.0.
+    /// when it has changed.
     pub(super) members_digest: Option<u64>,
     pub(super) has_leader: bool,
     /// The time at which the member last confirmed that it has a quorum, and the member's store
-    /// index. Always `None` for a member older than 0.4.0.
+    /// index.
     pub(super) quorum: Option<Quorum>,
 }
 
 impl Polled {
-    /// Returns whether the member has a leader and has confirmed a quorum. Older releases do not
-    /// report the quorum, so for them a leader is enough.
+    /// Returns whether the member has a leader and has confirmed a quorum.
     pub(super) fn is_healthy(&self) -> bool {
-        let can_confirm = self.members_digest.is_some();
-        self.has_leader && (self.quorum.is_some() || !can_confirm)
+        self.has_leader && self.quorum.is_some()
     }
 }
 

@@ -25,9 +25,7 @@ pub(super) fn to_entries(
     decision: &Decision,
     request: Option<&FleetRequest>,
 ) -> Vec<FleetDecision> {
-    let Some(table) = store.records().table() else {
-        return Vec::new();
-    };
+    let table = store.records().table();
     let Some(state) = &decision.state else {
         return Vec::new();
     };
@@ -132,9 +130,7 @@ fn find_host(request: &FleetRequest) -> Option<&String> {
             | Change::Drain { host, .. }
             | Change::Forget(host)
             | Change::Reboot(RebootRequest { host, .. })
-            | Change::ReleaseHost { host, .. }
-            | Change::Return { host, .. }
-            | Change::NoteServices { host, .. } => Some(host),
+            | Change::ReleaseHost { host, .. } => Some(host),
             Change::Resume { .. } | Change::Probe(_) => None,
         },
     }

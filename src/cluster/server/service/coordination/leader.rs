@@ -239,7 +239,7 @@ impl LeaderCoordinator {
     /// not apply.
     fn confirm_repetition(&self, request: &FleetRequest) -> Option<FleetReply> {
         let store = self.handle.applied().store.clone();
-        let table = store.records().table()?;
+        let table = store.records().table();
         if table.find_unreadable().is_some() {
             return None;
         }
@@ -258,7 +258,7 @@ impl LeaderCoordinator {
         author: Option<&Author>,
     ) -> Result<FleetReply, Refusal> {
         let store = self.handle.applied().store.clone();
-        let table = store.records().table().ok_or(NOT_LEADER)?;
+        let table = store.records().table();
         if let Some(name) = table.find_unreadable() {
             return Ok(FleetReply::Unable(format!(
                 "the leader cannot read the record {name}, which a later release may have written: \
@@ -351,16 +351,14 @@ impl LeaderCoordinator {
     /// Returns whether the history has a key change that the coordinator has not processed yet.
     fn has_new_change(&self) -> bool {
         let applied = self.handle.applied();
-        let table = applied.store.records().table();
-        table.is_some_and(|table| applied.store.last_key_change_id() > table.state().last_change)
+        applied.store.last_key_change_id() > applied.store.records().state().last_change
     }
 
     /// Returns the current Raft term if this member runs the rollout coordinator. The coordinator
-    /// runs on the leader, from cluster version 6 on.
+    /// runs on the leader.
     fn find_own_term(&self) -> Option<u64> {
         let applied = self.handle.applied();
-        let coordinates =
-            applied.raft_status.role == Role::Leader && applied.store.has_coordinator();
+        let coordinates = applied.raft_status.role == Role::Leader;
         coordinates.then_some(applied.raft_status.term)
     }
 
@@ -392,9 +390,7 @@ impl LeaderCoordinator {
         let names_instances = origin
             .as_ref()
             .is_some_and(|origin| !origin.services.is_empty());
-        let knows_instances = records
-            .table()
-            .is_some_and(|table| table.state().list_instances().next().is_some());
+        let knows_instances = records.state().list_instances().next().is_some();
 
         let asks = matches!(request.step, RolloutStep::Ask { .. });
         let has_turn = records

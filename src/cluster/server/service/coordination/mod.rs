@@ -1,5 +1,5 @@
-//! Connects the daemon to the coordinator, which schedules rollouts, drains and reboots from
-//! cluster version 6 on. Any member can authorize a request and forward it to the leader.
+//! Connects the daemon to the coordinator, which schedules rollouts, drains and reboots.
+//! Any member can authorize a request and forward it to the leader.
 //!
 //! - `leader` runs the coordinator on the leader.
 //! - `entries` converts the coordinator's decisions into log entries.

@@ -11,7 +11,7 @@ use oxetcd_base::access::Principal;
 use oxetcd_base::access::ranges::Permission;
 use oxetcd_base::access::site_layout::parse_instance_key;
 use oxetcd_base::api::Api;
-use oxetcd_fleet::report::table::{HeardReport, SILENCE};
+use oxetcd_fleet::report::table::HeardReport;
 use oxetcd_fleet::report::{
     Audience, FollowerFacts, FollowerProgress, FollowerQuery, PendingFollower, Report, UP_TO_DATE,
 };
@@ -19,7 +19,6 @@ use oxetcd_fleet::rollout::progress::UNREPORTED;
 use oxetcd_fleet::rollout::state::{FollowerName, FollowerPresence};
 use oxetcd_fleet::rollout::to_service_keys;
 use oxetcd_lifecycle::membership::reports::Reports;
-use oxetcd_rollout::coordinator::FOLLOWER_GRACE;
 use oxetcd_store::Store;
 
 pub(super) use self::presence::FollowerSurvey;
@@ -123,12 +122,8 @@ fn find_progress(
             behind.retain(|follower| !follower.is_idle);
         }
 
-        // The records say how long to wait for a silent host. Below cluster version 6 there are no
-        // records of followers, so the age of the report decides.
-        let is_awaited_by_age = !store.has_coordinator()
-            && heard.age < SILENCE + FOLLOWER_GRACE
-            && store.records().own(&heard.report.name).drains.is_empty();
-        if heard.is_silent() && !is_awaited_by_age {
+        // The records say how long to wait for a silent host, so `list_absent` lists its hooks.
+        if heard.is_silent() {
             // The host might be alive, if this member was recently down and missed its heartbeats.
             // In that case, mark the result as incomplete.
             lacks_reports |= !behind.is_empty() && !reports.can_judge_silence();
@@ -139,7 +134,7 @@ fn find_progress(
             host: follower.name.host,
             hook: follower.name.hook,
             is_failing: follower.facts.is_failing,
-            is_absent: heard.is_silent(),
+            is_absent: false,
         }));
     }
 
@@ -194,10 +189,7 @@ fn list_absent(
     query: &FollowerQuery,
     index: u64,
 ) -> Vec<PendingFollower> {
-    let Some(table) = store.records().table() else {
-        return Vec::new();
-    };
-    let state = table.state();
+    let state = store.records().state();
     let key = to_service_keys(&[std::slice::from_ref(&query.key)]).concat();
     let by_host = BTreeMap::from_iter(
         heard_reports

@@ -5,7 +5,6 @@ use std::net::IpAddr;
 
 use oxetcd_base::access::ranges::{KeyRange, Permission};
 use oxetcd_base::access::{Change, GUEST, NO_PASSWORD, Permissions, Principal, ROOT, Refusal};
-use oxetcd_base::cluster::ClusterVersion;
 use oxetcd_store::Store;
 use oxetcd_store::mvcc::{Error, Operation};
 
@@ -97,12 +96,6 @@ impl Service {
         // password change that this member has not applied yet.
         self.barrier().await?;
         Ok(verify().ok_or(Error::InvalidToken)?)
-    }
-
-    /// Returns whether a client certificate may identify a caller even if no user of that name
-    /// exists. This needs cluster version 4. See [`Principal::of_certificate`].
-    pub(crate) fn admits_certified_names(&self) -> bool {
-        self.applied().store.version() >= ClusterVersion::V4
     }
 
     /// Enables or disables access control. Succeeds if it is already in the requested state.
@@ -198,7 +191,6 @@ impl Service {
     pub(crate) async fn add_role(&self, name: String) -> Result<Header, AdminError> {
         match name.as_str() {
             "" => Err(AdminError::RoleEmpty),
-            ROOT if !self.records_root_role() => Ok(self.header()),
             // Report success although oxetcd has already created `guest` for the v2 API. Clients
             // written for etcd 3 expect to be able to create a role of that name.
             GUEST if self.has_implicit_guest() => Ok(self.header()),
@@ -217,20 +209,9 @@ impl Service {
         store.access().roles.contains_key(GUEST) && !store.grants().0.contains_key(GUEST)
     }
 
-    /// Returns the sorted names of all roles. Below cluster version 4, this includes the implicit
-    /// role `root`.
+    /// Returns the sorted names of all roles.
     pub(crate) fn list_roles(&self) -> Vec<String> {
-        let mut roles: BTreeSet<String> = self.rules().roles.keys().cloned().collect();
-        if !self.records_root_role() {
-            roles.insert(ROOT.to_owned());
-        }
-        roles.into_iter().collect()
-    }
-
-    /// Returns whether the role `root` is stored like any other role. Below cluster version 4, the
-    /// role exists implicitly, and always appears in the list of roles.
-    fn records_root_role(&self) -> bool {
-        self.applied().store.version() >= ClusterVersion::V4
+        self.rules().roles.keys().cloned().collect()
     }
 
     /// Revokes a role from its users and then removes it. This order lets a call that failed halfway be retried.

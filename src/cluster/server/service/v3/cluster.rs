@@ -6,7 +6,7 @@ use std::time::Duration;
 use tracing::{debug, info};
 
 use oxetcd_base::access::Principal;
-use oxetcd_base::cluster::{Address, ClusterVersion, Member, MemberId};
+use oxetcd_base::cluster::{Address, Member, MemberId};
 use oxetcd_base::util::tick::wait_for_tick;
 use oxetcd_store::mvcc::Operation;
 use oxetcd_store::{Store, codec};
@@ -50,13 +50,11 @@ fn choose_client_url<'a>(store: &'a Store, member: &'a Member, local: Option<Mem
 impl Service {
     /// Keeps this member's v3 URL in the store equal to `url`. Never returns.
     ///
-    /// One check at startup is not enough: the local store may still be stale, or the cluster
-    /// version may not support v3 yet.
+    /// One check at startup is not enough: the local store may still be stale.
     pub(crate) async fn announce_v3_url(self: Arc<Self>, member: MemberId, url: Option<String>) {
         let differs = || {
             let store = &self.applied().store;
-            store.has_v3()
-                && store.v3_url(member) != url.as_deref()
+            store.v3_url(member) != url.as_deref()
                 && store.members().any(|known| known.id == member)
         };
 
@@ -78,14 +76,11 @@ impl Service {
         }
     }
 
-    /// Keeps this member's client URLs in the store equal to `urls`. Never returns. Writes nothing
-    /// until the cluster reaches version 4, the first version that stores these URLs.
+    /// Keeps this member's client URLs in the store equal to `urls`. Never returns.
     pub(crate) async fn announce_client_urls(self: Arc<Self>, member: MemberId, urls: Vec<String>) {
         let differs = || {
             let store = &self.applied().store;
-            store.version() >= ClusterVersion::V4
-                && store.client_urls(member) != urls
-                && store.member(member).is_some()
+            store.client_urls(member) != urls && store.member(member).is_some()
         };
 
         loop {

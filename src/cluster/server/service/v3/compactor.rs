@@ -10,7 +10,6 @@ use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use oxetcd_base::access::Principal;
-use oxetcd_base::cluster::ClusterVersion;
 use oxetcd_replication::consensus::Role;
 use oxetcd_store::mvcc::Revision;
 use oxetcd_system::config::AutoCompaction;
@@ -78,8 +77,6 @@ impl Schedule {
 impl Service {
     /// Compacts according to `rule` whenever this member is the leader. Never returns.
     pub(crate) async fn compact_automatically(self: Arc<Self>, rule: AutoCompaction) {
-        self.warn_of_old_rule().await;
-
         let started = Instant::now();
         let mut schedule = Schedule {
             rule,
@@ -92,7 +89,7 @@ impl Service {
                 let applied = self.applied();
                 let keyspace = applied.store.keyspace();
                 let due = schedule.sample(started.elapsed(), keyspace.revision());
-                let is_leader = applied.raft_status.role == Role::Leader && applied.store.has_v3();
+                let is_leader = applied.raft_status.role == Role::Leader;
                 due.filter(|revision| is_leader && *revision > keyspace.compacted().max(1))
             };
 
@@ -103,21 +100,6 @@ impl Service {
                 }
             }
             sleep(schedule.interval()).await;
-        }
-    }
-
-    /// Waits until the cluster version is known, and warns if it is 3. At cluster version 3, the
-    /// store compacts its history regardless of the configured retention.
-    async fn warn_of_old_rule(&self) {
-        while self.barrier().await.is_err() {
-            sleep(SAMPLE_INTERVAL_MIN).await;
-        }
-
-        if self.applied().store.version() == ClusterVersion::V3 {
-            warn!(
-                "below cluster version 4, v3 versions older than ten minutes are dropped at 64 MiB or at the quota, whatever \
-                 auto-compaction-retention says: run 'etcdctl cluster-version raise'"
-            );
         }
     }
 }

@@ -64,7 +64,7 @@ impl Service {
             };
             match self.renew_together(&renewals).await {
                 Ok(renewed) => return (renewed, Ok(())),
-                // The store refuses a batch below cluster version 4, or if the caller lacks
+                // The store refuses a batch if the caller lacks
                 // permission for any of the leases. Fall back to renewing the leases individually,
                 // stopping at the first error.
                 Err(V3Error::Store(_)) => {}

@@ -111,7 +111,7 @@ impl Service {
     }
 
     /// Runs `check` on this member's store. If the check fails, catches up with the leader and runs
-    /// it again, because this member may not yet have applied a new permission or cluster version.
+    /// it again, because this member may not yet have applied a new permission.
     pub(crate) async fn check<T>(
         &self,
         check: impl Fn(&Store) -> Result<T, Error>,

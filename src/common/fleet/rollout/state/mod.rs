@@ -1,4 +1,4 @@
-//! The replicated rollout and drain records of cluster version 6, and their state transitions. The
+//! The replicated rollout and drain records, and their state transitions. The
 //! coordinator on the leader decides when each transition happens.
 //!
 //! The records are stored as JSON (see `table`). A new field needs a default. A new enum variant

@@ -29,7 +29,7 @@ use crate::rollout::{
 /// The failing host may keep retrying after that.
 const RETRIES_MAX: u8 = 2;
 
-/// The record of one host's hook in a rollout. `compat` converts it to and from its stored form.
+/// The record of one host's hook in a rollout. `migrate` converts it to and from its stored form.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Participant {
     /// The fleet state's revision when the host or an operator last changed this record. A request
@@ -88,7 +88,7 @@ pub struct HookSettings {
     pub at_once: u32,
     pub recursive: bool,
     pub trust: StepTrust,
-    /// The digest of the hook file, or `None` if the host runs release 0.2.0.
+    /// The digest of the hook file, or `None` in a migrated record, until the host's next step.
     pub file: Option<String>,
     /// The additional keys that the hook watches. The hook's first key is omitted, because it is
     /// already part of the rollout's identifier.
@@ -101,7 +101,7 @@ pub struct HookSettings {
     pub min_healthy: Option<MinHealthy>,
     /// Whether the hook has never succeeded on this host.
     pub is_new: bool,
-    /// Whether the hook has a command, or `None` if its release is too old for a restart.
+    /// Whether the hook has a command, or `None` in an old record, until the host's next step.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub has_command: Option<bool>,
     /// Whether the hook has a `prepare` that has not passed on this host.
@@ -242,7 +242,7 @@ pub struct TurnRequest {
     /// Whether the host is retrying values that already failed on it. A host does so if it has
     /// nothing to roll back to.
     pub is_retry: bool,
-    /// Whether the turn would interrupt no unit. Only a site's host says so, from release 0.7.0 on.
+    /// Whether the turn would interrupt no unit. Only a site's host says so.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub only_reloads: bool,
 }

@@ -194,7 +194,7 @@ impl Rollout {
         // Check whether the change includes an edit of the hook file or a template. Assume so if
         // there is no last success to compare with, as after `host forget`.
         let is_unknown = participant.has_unknown_success();
-        // A host on release 0.2.0 does not identify its hook file, so assume the edits of the others.
+        // A migrated record may not identify its hook file, so assume the edits of the others.
         let may_share_edit = participant.hook.file.is_none()
             && self.participants.values().any(Participant::has_edited_file);
         let may_be_edit = is_unknown || may_share_edit || participant.is_edit(view);

@@ -215,8 +215,8 @@ impl<'a> KnownHook<'a> {
         halt.hook.is_edited.unwrap_or(may_be_edited)
     }
 
-    /// Returns whether [`Self::was_edited_at`] depends on a report that has yet to arrive. A host on
-    /// release 0.4.0 mentions its edits only in reports.
+    /// Returns whether [`Self::was_edited_at`] depends on a report that has yet to arrive. A stored
+    /// halt may not say whether the hook was edited.
     pub(super) fn awaits_report_of(&self, halt: &Halt) -> bool {
         let is_behind = self.progress().is_some_and(|progress| {
             let failed = progress.failure.as_ref().map_or(0, |failure| failure.index);

@@ -43,7 +43,7 @@ use oxetcd_fleet::rollout::state::FleetState;
 pub use self::departure::Departure;
 pub use self::hooks::FleetHooks;
 pub(super) use self::intake::take_new_changes;
-pub use self::order::{OrderRequest, restrict_query};
+pub use self::order::OrderRequest;
 pub use self::progress::ProgressRequest;
 pub use self::survey::Survey;
 pub use self::suspects::list_halt_suspects;

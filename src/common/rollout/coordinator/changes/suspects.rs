@@ -287,7 +287,7 @@ impl<'a> Incident<'a> {
     }
 }
 
-/// Returns whether another host reveals a local edit that the host of `halt` is too old to mention.
+/// Returns whether another host reveals a local edit that the stored `halt` does not mention.
 /// That other host has passed with the halted values, and now renders the halted files from them.
 fn is_edit_elsewhere(rollout: &Rollout, halt: &Halt) -> bool {
     halt.hook.is_edited.is_none()

@@ -181,7 +181,7 @@ impl Blocker {
         }
     }
 
-    /// Converts this blocker to the closest [`Obstacle`] that 0.3.0 clients can parse. `waiter` is the waiting host's name.
+    /// Converts this blocker to the closest [`Obstacle`], on which a host acts. `waiter` is the waiting host's name.
     pub(super) fn to_obstacle(&self, waiter: &str) -> Obstacle {
         if let Self::Obstacle(obstacle) = self {
             obstacle.clone()

@@ -154,8 +154,7 @@ impl<'a> Queue<'a> {
         self.waiters.is_empty()
     }
 
-    /// Returns why `host` must wait for its turn or reboot, in the form that 0.3.0 clients can
-    /// parse.
+    /// Returns why `host` must wait for its turn or reboot, in the form on which a host acts.
     pub fn find_obstacle(&self, host: &str, group: Option<&Group>) -> Option<Obstacle> {
         Some(
             self.verdicts

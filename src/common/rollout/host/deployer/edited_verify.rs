@@ -29,7 +29,7 @@ impl EditedVerify {
             return None;
         }
 
-        // Releases older than 0.4.0 did not record a digest of the `verify` command. Without a
+        // An old state file has no digest of the `verify` command. Without a
         // digest, assume that the command is unchanged, so that an upgrade alone does not run it.
         let present = &settings.definition;
         let is_edited = evidence

@@ -1,6 +1,5 @@
 //! Derives what a hook tells the cluster, both in its rollout steps and in its host's report.
 
-use oxetcd_fleet::compat::to_was_failing;
 use oxetcd_fleet::rollout::progress::{HookFailure, HookProgress};
 use oxetcd_fleet::rollout::{CauseKind, Request, RolloutStep};
 
@@ -84,13 +83,12 @@ impl Deployer {
         let hook = request.hook.get_or_insert_default();
         hook.is_edited = Some(self.is_edited(facts));
         hook.restarted.clone_from(&self.evidence.restarted);
-        // Always send a baseline, because the leader takes a host without one for an older release.
+        // Always send a baseline, because a leader of 0.8.0 estimates one otherwise.
         hook.baseline = Some(self.evidence.baseline.unwrap_or_default());
 
         if let RolloutStep::Failed { .. } = request.step {
             let cause = hook.cause.insert(self.machine.find_cause());
             hook.failed_step = String::from(cause.step.to_failure_name());
-            hook.was_failing = hook.baseline.and_then(to_was_failing);
         }
 
         if let RolloutStep::Applied { view } = &request.step
@@ -106,7 +104,7 @@ impl Deployer {
 
     /// Returns why the host must not count as up to date, although it has the current files.
     fn find_objection(&self, ends_turn: bool) -> Option<&'static str> {
-        // Below cluster version 5, there is no step for such a state.
+        // A client's hook holds up no other host, and has no queue status.
         self.machine.queue_status()?;
 
         if self.find_verify_failure().is_some() {

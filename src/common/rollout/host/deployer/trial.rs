@@ -98,7 +98,7 @@ pub struct Trial {
 /// The decisions with which the caller carries out the steps.
 #[derive(Debug, Default)]
 pub struct Terms {
-    /// The terms on which the cluster granted the turn. Empty below cluster version 6.
+    /// The terms on which the cluster granted the turn.
     pub granted: TurnTerms,
     /// The digest of the key values that last succeeded on all hosts of the rollout.
     pub proven: Option<String>,

@@ -83,7 +83,7 @@ pub enum Progress {
     Failed {
         attempt: Attempt,
         reason: String,
-        /// The type of the failure. Releases before 0.7.0 omit it.
+        /// The type of the failure. An old state file lacks it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         cause: Option<FailureCause>,
     },
@@ -185,10 +185,9 @@ pub struct Machine {
     /// The last report that the cluster has accepted, and the time at which to resend it.
     reported: Option<(RolloutStep, Instant)>,
     /// The reason why the last request for a turn was refused, and the start time of the wait. The
-    /// time is reset when the kind of reason changes. From cluster version 5 on, it is also reset
-    /// when the blocking host changes.
+    /// time is reset when the kind of reason or the blocking host changes.
     obstacle: Option<(Obstacle, Instant)>,
-    /// The detailed reason why the last request for a turn was refused. Available from cluster version 6 on.
+    /// The detailed reason why the last request for a turn was refused.
     blocker: Option<ListedBlocker>,
     /// The error message, if the last request to the cluster failed.
     error: Option<String>,
@@ -510,11 +509,9 @@ impl Machine {
     }
 
     /// Returns whether the hook should give up its turn after a failure, and retry in a new turn.
-    /// Only a hook that has never succeeded on this host does so, and only if the cluster supports
-    /// it.
+    /// Only a hook that has never succeeded on this host does so.
     fn may_retry_first_apply(&self) -> bool {
-        // These retries need cluster version 5. Detect that version by `queue_status`, which older
-        // clusters do not send.
+        // A client's hook has no turn to give up, and no queue status.
         self.facts.has_never_passed && self.queue_status.is_some()
     }
 

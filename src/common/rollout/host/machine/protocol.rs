@@ -16,8 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The delay before a host retries a failed rollout request, or polls a halted rollout again.
 ///
-/// Below cluster version 5, a host also waits this long after its turn, to let waiting hosts go
-/// first.
+/// A client's hook, which has no queue status, also waits this long after a change.
 const PAUSE: Duration = Duration::from_secs(1);
 
 impl Machine {
@@ -39,12 +38,12 @@ impl Machine {
     }
 
     /// Returns this host's last known status in the rollout queue. Returns `None` if the cluster
-    /// has not responded yet, or if the cluster version is below 5.
+    /// has not responded yet, and on a client, which takes no turns.
     pub fn queue_status(&self) -> Option<&QueueStatus> {
         self.queue_status.as_ref()
     }
 
-    /// Returns what blocks this host from getting its turn. Always `None` below cluster version 6.
+    /// Returns what blocks this host from getting its turn.
     pub fn blocker(&self) -> Option<&ListedBlocker> {
         self.obstacle.as_ref().and(self.blocker.as_ref())
     }

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use oxetcd_fleet::compat::read_cause;
+use oxetcd_fleet::migrate::read_cause;
 use oxetcd_fleet::rollout::progress::HookFailure;
 use oxetcd_fleet::rollout::{FailureCause, RolloutStep};
 

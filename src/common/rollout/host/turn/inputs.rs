@@ -47,8 +47,8 @@ pub struct AffectedService {
     pub key: String,
     /// Whether another instance of the service can take over this instance's traffic.
     pub is_replaceable: bool,
-    /// Whether the turn can withdraw the service's announcement. False if the announcer is release
-    /// 0.3.0 or older, or if an earlier attempt has already withdrawn the service.
+    /// Whether the turn can withdraw the service's announcement. False if the announcer does not follow
+    /// withdrawals, or if an earlier attempt has already withdrawn the service.
     pub can_withdraw: bool,
 }
 
@@ -92,8 +92,7 @@ pub struct ServiceStatus {
     /// A hook, such as a load balancer's, that watches the service's key and has not yet applied
     /// the key's last write or removal.
     pub follower: Option<AwaitedFollower>,
-    /// An id that differs for each start of the announcer. `None` if the announcer is older than
-    /// 0.4.0.
+    /// An id that differs for each start of the announcer. `None` if the announcer has not reported one.
     pub run: Option<String>,
     /// Whether the announcer was asked to stop or to restart. `None` unless systemd confirms such a
     /// request.

@@ -4,7 +4,6 @@
 //! apply that changes no key. It sends a *probe*, which asks each host to reread its keys and hook
 //! file, and to confirm that it is up to date.
 
-mod compat;
 mod confirmation;
 mod reversals;
 
@@ -110,10 +109,7 @@ impl AwaitedKeys {
 
             for host in &rollout.hosts {
                 let earlier = probe.hosts.remove(&host.name);
-                let confirmation = if !compat::can_confirm(&self.first, host) {
-                    self.find_version(rollout, host)
-                        .and_then(|version| compat::infer_confirmation(host, version))
-                } else if host.confirmed >= probe.number {
+                let confirmation = if host.confirmed >= probe.number {
                     Some(Confirmation::advance(earlier, host))
                 } else {
                     earlier
@@ -206,9 +202,7 @@ impl AwaitedKeys {
 
     /// Returns the progress of `host` with the awaited keys.
     pub fn rate(&self, rollout: &ListedRollout, host: &ListedHost) -> HookStage {
-        // Below cluster version 6, the wait for such a host ends only at the deadline.
-        let cannot_begin =
-            self.first.has_coordinator && host.phase == Phase::Waiting && host.reason.is_some();
+        let cannot_begin = host.phase == Phase::Waiting && host.reason.is_some();
 
         if host.is_drained {
             HookStage::Drained
@@ -232,9 +226,7 @@ impl AwaitedKeys {
 
     /// Returns whether `host` has yet to answer the probe, so that its phase may belong to earlier keys.
     pub fn is_unconfirmed(&self, rollout: &ListedRollout, host: &ListedHost) -> bool {
-        compat::can_confirm(&self.first, host)
-            && !host.is_drained
-            && self.find_confirmation(rollout, host).is_none()
+        !host.is_drained && self.find_confirmation(rollout, host).is_none()
     }
 
     /// Lists the signs that the hosts of a complete rollout run other values than the awaited ones.
@@ -352,10 +344,7 @@ impl AwaitedKeys {
     /// user has named (`self.prefixes`).
     fn to_scope(&self, rollout: &ListedRollout, host: &ListedHost) -> KeyScope {
         let group = &rollout.group;
-        let others = rollout
-            .keys
-            .iter()
-            .filter(|key| **key != group.key && !host.lacks_rule);
+        let others = rollout.keys.iter().filter(|key| **key != group.key);
         let mut keys = Vec::from_iter([&group.key].into_iter().chain(others));
 
         // The cluster blanks `host.state`, the digest of the hook's keys, unless the user is

@@ -17,7 +17,7 @@ use oxetcd_base::cluster::Address;
 use oxetcd_base::proto::{RangeRequest, RangeResponse};
 use oxetcd_base::util::backoff::{Backoff, jitter};
 use oxetcd_store::mvcc::Error;
-use oxetcd_system::net::liveness::{Freshness, MEMBERS_HEADER, QUORUM_HEADER};
+use oxetcd_system::net::liveness::{Freshness, QUORUM_HEADER};
 
 use super::open_queue;
 use super::state::{SeenPut, refuse_other_history};
@@ -253,10 +253,7 @@ async fn catch_up(channel: &Channel) -> Result<(), ReopenError> {
         .await
         .map_err(|_| ReopenError::Transient)?;
 
-    // A member before 0.4.0 sends neither header, so knowing a leader must be enough there.
-    let headers = response.headers();
-    let lacks_quorum = headers.contains_key(MEMBERS_HEADER) && !headers.contains_key(QUORUM_HEADER);
-    if lacks_quorum || !response.status().is_success() {
+    if !response.headers().contains_key(QUORUM_HEADER) || !response.status().is_success() {
         return Err(ReopenError::Transient);
     }
     Ok(())

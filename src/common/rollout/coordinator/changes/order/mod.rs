@@ -19,7 +19,6 @@ mod successors;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use oxetcd_base::cluster::ClusterVersion;
 use oxetcd_fleet::rollout::history::{ChangeHistory, KeyChange};
 use oxetcd_fleet::rollout::order::{
     Clearance, OrderGraph, OrderQuery, OrderWait, describe_unknown,
@@ -33,12 +32,6 @@ use super::hooks::{FleetHooks, KnownHook};
 use super::survey::Survey;
 use crate::coordinator::Queue;
 use crate::coordinator::history::{has_unrecorded_change, split_undone};
-
-/// Removes from `query` the offers that a cluster at `version` cannot accept.
-pub fn restrict_query(query: &mut OrderQuery, version: ClusterVersion) {
-    // An older leader would take the return of a turn for a fault of the host.
-    query.can_return_turn &= version >= ClusterVersion::V9;
-}
 
 /// The maximum number of a hook's unapplied changes that are examined, starting with the newest.
 const CHANGES_MAX: usize = 64;

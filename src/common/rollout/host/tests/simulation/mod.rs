@@ -1,10 +1,10 @@
-//! A seeded simulation of one rollout at each cluster version: the real machines and records, with simulated hosts, disks, network and clock.
+//! A seeded simulation of one rollout: the real machines and records, with simulated hosts, disks, network and clock.
 //!
 //! A run begins with faults and overlapping changes. Then, without new faults, a good value must reach all running hosts, and
 //! bad values must stop at the first. `seeds` has the variables that select the runs.
 //!
-//! Its hosts announce nothing, and crash at every step. `fleet` adds the queue of cluster version 5, and `health` adds the
-//! services and the balancer on which cluster version 6 decides. `site` adds `after`, retirement and the verdicts of jobs.
+//! Its hosts announce nothing, and crash at every step. `health` adds the
+//! services and the balancer on which the coordinator decides. `site` adds `after`, retirement and the verdicts of jobs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -16,10 +16,8 @@ use self::seeds::{Seeds, all_seeds};
 use super::*;
 use crate::coordinator::Coordinator;
 
-mod fleet;
 mod health;
 mod process;
-mod release;
 mod replica;
 mod requests;
 mod seeds;
@@ -91,7 +89,7 @@ struct Host {
     is_down: bool,
     /// Whether it began without files, and has not finished a change yet.
     is_new: bool,
-    /// Whether it has not passed since it failed with a value that has worked before. Cluster version 6 lets another host try.
+    /// Whether it has not passed since it failed with a value that has worked before. The coordinator then lets another host try.
     is_faulty: bool,
     /// Whether its service has been down ever since it failed with a value that has worked before.
     has_lasting_fault: bool,
@@ -142,7 +140,7 @@ fn name(host: usize) -> String {
 }
 
 impl World {
-    fn new(version: u8, seed: u64, bug: Option<Bug>) -> Self {
+    fn new(seed: u64, bug: Option<Bug>) -> Self {
         let mut random = Random::new(seed);
         let at_once = if random.permille(700) { 1 } else { 2 };
         let rolls_back = random.permille(750);
@@ -169,7 +167,7 @@ impl World {
             has_faults: false,
             quorum_at: 0,
             history: vec![(1, 0)],
-            records: Replica::new(version),
+            records: Replica::new(),
             coordinator: Coordinator::default(),
             backup: None,
             is_unbounded: false,
@@ -420,27 +418,13 @@ impl World {
 }
 
 #[test]
-fn at_most_at_once_hosts_are_down_and_a_good_change_reaches_all_at_version_4() {
-    run_seeds(4);
-}
-
-#[test]
-fn at_most_at_once_hosts_are_down_and_a_good_change_reaches_all_at_version_5() {
-    run_seeds(5);
-}
-
-#[test]
-fn at_most_at_once_hosts_are_down_and_a_good_change_reaches_all_at_version_6() {
-    run_seeds(6);
-}
-
-fn run_seeds(version: u8) {
+fn at_most_at_once_hosts_are_down_and_a_good_change_reaches_all() {
     let seeds = Seeds::from_environment();
     let mut coverage = BTreeSet::new();
     let mut failures = Vec::new();
 
     for seed in seeds.range() {
-        let mut world = World::new(version, seed, None);
+        let mut world = World::new(seed, None);
         world.is_traced = seeds.is_traced;
         if let Err(error) = world.run() {
             failures.push(format!("OXETCD_SEED={seed}, at {} ms: {error}", world.now));
@@ -453,14 +437,8 @@ fn run_seeds(version: u8) {
 }
 
 fn assert_found(bug: Bug) {
-    for version in 4..=6 {
-        let mut errors =
-            all_seeds().filter_map(|seed| World::new(version, seed, Some(bug)).run().err());
-        assert!(
-            errors.any(|error| error.starts_with("too many hosts")),
-            "cluster version {version}"
-        );
-    }
+    let mut errors = all_seeds().filter_map(|seed| World::new(seed, Some(bug)).run().err());
+    assert!(errors.any(|error| error.starts_with("too many hosts")));
 }
 
 #[test]

@@ -63,10 +63,11 @@ impl World {
             && !self.happens(50, "lost response")
         {
             if response.verdict != Verdict::Outdated {
-                response.queue_status = self
-                    .records
-                    .view(&|_| Vec::new())
-                    .queue_status(&name(host), &group());
+                response.queue_status = Some(
+                    self.records
+                        .view(&|_| Vec::new())
+                        .queue_status(&name(host), &group()),
+                );
             }
             self.schedule(
                 5,
@@ -79,7 +80,7 @@ impl World {
     /// Lets the leader decide on its timer, and wakes the hosts whose queue status differs.
     pub(super) fn tick(&mut self) {
         self.schedule(500, Event::Tick);
-        if self.now < self.quorum_at || self.records.version() == 4 {
+        if self.now < self.quorum_at {
             return;
         }
         self.decide(None).expect("a tick is never refused");
@@ -88,9 +89,9 @@ impl World {
         let member = records.view(&|_| Vec::new());
         for number in 0..self.hosts.len() {
             let host = &mut self.hosts[number];
+            let queue_status = member.queue_status(&name(number), &group());
             if host.is_asleep
                 && let Some(machine) = &mut host.machine
-                && let Some(queue_status) = member.queue_status(&name(number), &group())
                 && machine
                     .queue_status()
                     .is_some_and(|known| queue_status.differs_from(known))
@@ -125,18 +126,13 @@ impl World {
     }
 
     /// Returns whether a host's failure with the current value need not halt it, because that value has worked before.
-    /// Cluster version 5 allows this for a new host, and version 6 for any. Version 6 also does not blame a value for a
-    /// host that was already down by its own fault.
+    /// Nor is a value blamed for a host that was already down by its own fault.
     fn may_blame_host(&self, host: usize) -> bool {
         let has_worked = self
             .history
             .last()
             .is_some_and(|(_, value)| self.proven.contains(value));
-        match self.records.version() {
-            4 => false,
-            5 => has_worked && self.hosts[host].is_new,
-            _ => has_worked || self.hosts[host].was_broken,
-        }
+        has_worked || self.hosts[host].was_broken
     }
 
     /// Fails if a host may begin the current value for the first time, although that has broken another.

@@ -6,6 +6,8 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use oxetcd_testing::random::Random;
+
 /// The number of seeds in a full run.
 const FULL_COUNT: u64 = 1000;
 
@@ -90,6 +92,13 @@ pub(super) fn check_pinned_seeds(pins: &[PinnedSeed], run: impl Fn(u64) -> RunRe
         }
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+/// Discards `count` numbers. A pinned seed reaches its case only while each later draw gets the same number.
+pub(super) fn skip_draws(random: &mut Random, count: usize) {
+    for _ in 0..count {
+        random.number();
+    }
 }
 
 /// Returns the seeds of a full run. A search for a planted defect tries them until one reveals the defect.

@@ -89,7 +89,7 @@ fn explain_outcome(step: TurnStep, outcome: &Outcome) -> FailureCause {
 mod tests {
     use std::time::Duration;
 
-    use oxetcd_fleet::compat::read_cause;
+    use oxetcd_fleet::migrate::read_cause;
 
     use super::*;
 

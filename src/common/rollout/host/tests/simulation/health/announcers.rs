@@ -166,15 +166,12 @@ impl World {
     pub(super) fn announcer_state(&self, id: usize) -> AnnouncerState {
         let announcer = &self.instances[id].announcer;
         let host = self.instances[id].host;
-        let is_current = self.hosts[host].release.is_recent();
 
         if let Life::Stopping { cause, .. } | Life::Ended(cause) = announcer.life {
             return match cause {
-                Stop::Deliberate if is_current => AnnouncerState::Stopped,
-                Stop::Shutdown if is_current => AnnouncerState::ShutDown,
-                Stop::Deliberate | Stop::Shutdown | Stop::Restart | Stop::Crash => {
-                    AnnouncerState::Down
-                }
+                Stop::Deliberate => AnnouncerState::Stopped,
+                Stop::Shutdown => AnnouncerState::ShutDown,
+                Stop::Restart | Stop::Crash => AnnouncerState::Down,
             };
         }
 
@@ -184,7 +181,7 @@ impl World {
             AnnouncerState::Withdrawn
         } else if !self.is_connected(host) || !announcer.has_written {
             AnnouncerState::Disconnected
-        } else if announcer.failures > 0 && is_current {
+        } else if announcer.failures > 0 {
             AnnouncerState::Suspect
         } else if announcer.settling_since.is_some() {
             AnnouncerState::Settling
@@ -195,13 +192,13 @@ impl World {
 
     pub(super) fn describe_announcer(&self, id: usize, state: AnnouncerState) -> ObservedService {
         let instance = &self.instances[id];
-        let is_current = self.hosts[instance.host].release.is_recent();
         ObservedService {
             key: instance.key.clone(),
             state,
-            check_period: is_current
-                .then(|| Duration::from_millis(2 * instance.announcer.check_interval)),
-            declared_redundant: (is_current && instance.announcer.declares_redundancy)
+            check_period: Some(Duration::from_millis(2 * instance.announcer.check_interval)),
+            declared_redundant: instance
+                .announcer
+                .declares_redundancy
                 .then_some(instance.service != Service::Database),
             ..ObservedService::default()
         }
@@ -243,7 +240,7 @@ impl World {
         {
             return false;
         }
-        if !self.hosts[instance.host].release.is_recent() || !Rule::FollowersConfirm.applies() {
+        if !Rule::FollowersConfirm.applies() {
             return true;
         }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::super::seeds::{PinnedSeed, Seeds, all_seeds, check_pinned_seeds};
 use super::checks::Promise;
 use super::events::{CHANGES, DISTURBANCES};
-use super::{Defect, Rules, World};
+use super::{Defect, World};
 use crate::coordinator::rules::{REMOVED, Rule};
 
 /// The situations other than the events that the runs must reach. Each check names the cases that no allowance covers.
@@ -46,7 +46,6 @@ const SITUATIONS: &[&str] = &[
     "no undo: untracked key",
     "postponed turn",
     "primary moves",
-    "raise during a turn",
     "reordered report",
     "repair of files",
     "rollback past passed files",
@@ -56,8 +55,6 @@ const SITUATIONS: &[&str] = &[
     "superseded: later failed",
     "superseded: never passed",
     "superseded: reverted",
-    "turn of an older agent",
-    "turn of release 0.6.0",
     "undo of a bad change",
     "undo of a hook's edit",
     "value that changes no file",
@@ -83,11 +80,6 @@ const PINNED: &[PinnedSeed] = &[
         situations: &["trial: rejection", "trial: host is down"],
     },
     PinnedSeed {
-        seed: 41_255,
-        case: "an old agent gets a bad template in a rollout",
-        situations: &["turn of an older agent", "edited hook"],
-    },
-    PinnedSeed {
         seed: 5,
         case: "a rejected change follows the loss of a service",
         situations: &["trial: rejection", "trial: late failure"],
@@ -105,8 +97,8 @@ const PINNED: &[PinnedSeed] = &[
 ];
 
 /// Returns whether some seed breaks a promise.
-fn is_broken(rules: Rules, promise: Promise) -> bool {
-    let mut violations = all_seeds().filter_map(|seed| World::new(seed, rules).run().err());
+fn is_broken(promise: Promise) -> bool {
+    let mut violations = all_seeds().filter_map(|seed| World::new(seed).run().err());
     violations.any(|violation| violation.promise == promise)
 }
 
@@ -117,7 +109,7 @@ fn rollouts_keep_their_promises_in_an_unhealthy_fleet() {
     let mut failures = 0;
 
     for seed in seeds.range() {
-        let mut world = World::new(seed, Rules::Current);
+        let mut world = World::new(seed);
         world.is_traced = seeds.is_traced;
         if let Err(violation) = world.run() {
             println!(
@@ -143,23 +135,7 @@ fn rollouts_keep_their_promises_in_an_unhealthy_fleet() {
 
 #[test]
 fn rare_situations_keep_the_promises() {
-    check_pinned_seeds(PINNED, |seed| {
-        World::run_pinned(Some(World::new(seed, Rules::Current)))
-    });
-}
-
-#[test]
-#[ignore = "searches up to 1,000 seeds for each planted defect"]
-fn the_rules_of_cluster_version_5_break_the_promises() {
-    for promise in [
-        Promise::KeepsLastInstance,
-        Promise::BlamesOnlyBadChanges,
-        Promise::TriesOnOneHost,
-        Promise::StopsAfterLateFailure,
-        Promise::Finishes,
-    ] {
-        assert!(is_broken(Rules::Version5, promise), "{promise:?}");
-    }
+    check_pinned_seeds(PINNED, |seed| World::run_pinned(Some(World::new(seed))));
 }
 
 #[test]
@@ -178,7 +154,7 @@ fn the_removal_of_each_rule_breaks_its_promise() {
         (Rule::NewerResult, Promise::RefusesUndoTruly),
     ] {
         REMOVED.set(Some(rule));
-        let is_noticed = is_broken(Rules::Current, promise);
+        let is_noticed = is_broken(promise);
         REMOVED.set(None);
         assert!(is_noticed, "{rule:?}");
     }
@@ -197,7 +173,7 @@ fn each_defect_of_outcomes_breaks_its_promise() {
         (Defect::IgnoresPause, Promise::RespectsPause),
     ] {
         let is_noticed = all_seeds().any(|seed| {
-            let mut world = World::new(seed, Rules::Current);
+            let mut world = World::new(seed);
             world.defect = Some(defect);
             world
                 .run()

@@ -98,14 +98,7 @@ impl World {
             .any(|drain| drain.cause == cause)
     }
 
-    pub(super) fn send_change(&mut self, mut change: Change, sender: Sender) {
-        if let (Change::Step { request, .. }, Sender::Hook { hook, .. }) = (&mut change, sender)
-            && self.hosts[self.hooks[hook].host].reporter.is_unnumbered
-            && let Some(facts) = &mut request.hook
-        {
-            facts.is_edited = None;
-        }
-
+    pub(super) fn send_change(&mut self, change: Change, sender: Sender) {
         self.send(FleetRequest::Change(Box::new(change)), sender);
     }
 
@@ -205,9 +198,7 @@ impl World {
                 .map(|hook| {
                     let host = &self.hosts[hook.host];
                     let group = &self.deployments[hook.deployment].group;
-                    let mut status = member.queue_status(&host.name, group)?;
-                    host.release.restrict_status(&mut status);
-                    Some(status)
+                    Some(member.queue_status(&host.name, group))
                 })
                 .collect();
             drop(member);
@@ -254,22 +245,6 @@ impl World {
         if self.cluster.in_flight.is_none() && self.cluster.next_tick <= self.now {
             self.cluster.next_tick = self.now + TICK_INTERVAL;
             self.decide(None);
-            if self.cluster.replica.version() == 5 {
-                self.propose_returns();
-            }
-        }
-    }
-
-    /// Ends the absences of the hosts that are back, as a leader does at cluster version 5.
-    fn propose_returns(&mut self) {
-        for host in 0..self.hosts.len() {
-            if self.is_back(host) && !self.hosts[host].holds_reboot_lock() {
-                let change = Change::Return {
-                    host: self.hosts[host].name.clone(),
-                    seen: self.cluster.replica.revision(),
-                };
-                self.send_change(change, Sender::Nobody);
-            }
         }
     }
 
@@ -312,7 +287,7 @@ impl World {
         let proposal = match decided {
             Ok(proposal) => proposal,
             // The operator's commands are random, so some have nothing to act on.
-            Err(Refusal::Unknown | Refusal::NotWaiting(_) | Refusal::OldVersion) => return,
+            Err(Refusal::Unknown | Refusal::NotWaiting(_)) => return,
             Err(refusal) => panic!("{request:?} was refused: {refusal}"),
         };
 

@@ -7,7 +7,7 @@ use super::cluster::Sender;
 use super::config::{Config, Effect, Service, Version};
 use super::keys::{Command, KEYS_PER_HOOK, Quality};
 use super::services::Process;
-use super::{NEVER, Rules, SECOND, World};
+use super::{NEVER, SECOND, World};
 
 impl World {
     pub(super) fn finish(&mut self) -> Result<(), Violation> {
@@ -20,7 +20,7 @@ impl World {
         self.await_completion(None)?;
         self.await_outcomes()?;
 
-        if self.rules == Rules::Current && self.random.permille(300) {
+        if self.random.permille(300) {
             return self.apply_lone_change();
         }
 
@@ -187,10 +187,7 @@ impl World {
         let instance = self.hosts[host].instances.start;
         self.trace(format_args!("** h{host} stays faulty"));
 
-        if self.deployments[0].config.value != Version::default()
-            && self.judge.remembers_first_values()
-            && self.random.permille(500)
-        {
+        if self.deployments[0].config.value != Version::default() && self.random.permille(500) {
             self.count("judged: undo beside a faulty host");
             self.instances[instance].cannot_restart_until = NEVER;
             self.write_first_values(0);
@@ -252,7 +249,6 @@ impl World {
             }
             if self.now + FINISH_LIMIT / 2 > deadline {
                 self.override_blocked_repair();
-                self.return_role_lost_at_raise(&overview);
             }
         }
 
@@ -299,23 +295,6 @@ impl World {
                 .copied()
                 .find(|id| self.instances[*id].service == Service::Database);
         }
-    }
-
-    /// Switches the database back to a host whose role has moved during a turn at cluster version 5, if the status shows that
-    /// role as lost. The records of that version do not tell a primary from a redundant instance.
-    fn return_role_lost_at_raise(&mut self, overview: &Overview) {
-        let is_shown_as_lost = |id: usize| {
-            overview
-                .rollouts
-                .iter()
-                .flat_map(|rollout| &rollout.hosts)
-                .filter_map(|host| host.service_fault.as_ref())
-                .any(|fault| fault.is_final && fault.reason.contains(&self.instances[id].key))
-        };
-
-        let former = (0..self.instances.len())
-            .find(|id| self.may_mistake_replica(*id) && is_shown_as_lost(*id));
-        self.primary = former.or(self.primary);
     }
 
     /// Resumes the rollouts whose good values have failed because of a fault. The checks have judged each such failure.

@@ -3,6 +3,7 @@
 use oxetcd_fleet::rollout::{Cause, Change, FleetRequest};
 
 use super::super::replica::Replica;
+use super::super::seeds::skip_draws;
 use super::announcers::Stop;
 use super::checks::{ChangeHistories, Violation};
 use super::cluster::Sender;
@@ -10,7 +11,7 @@ use super::config::{Effect, Version};
 use super::hosts::Reboot;
 use super::keys::{Command, DEFINITION_KEY, Keys, Quality};
 use super::services::Process;
-use super::{Defect, Millis, Rules, SECOND, World};
+use super::{Defect, Millis, SECOND, World};
 
 /// The number of events in a run.
 const EVENTS_PER_RUN: usize = 9;
@@ -143,7 +144,7 @@ impl World {
         let kinds: Vec<Event> = (0..1 + self.random.below(6))
             .map(|_| *self.random.pick(&DISTURBANCES))
             .collect();
-        let raise_after = self.random.index(EVENTS_PER_RUN / 2);
+        skip_draws(&mut self.random, 1);
         self.has_faults = true;
 
         for number in 0..EVENTS_PER_RUN {
@@ -168,9 +169,6 @@ impl World {
             let longest_pause = *self.random.pick(&[3, 10, 16, 40]) * SECOND;
             let pause = 1 + self.random.below(longest_pause);
             self.run_for(pause)?;
-            if number == raise_after && self.rules == Rules::Current {
-                self.raise_version();
-            }
         }
 
         self.has_faults = false;
@@ -184,7 +182,7 @@ impl World {
             FleetRequest::Pause {
                 group,
                 is_paused,
-                is_root: Some(true),
+                is_root: true,
             },
             Sender::Nobody,
         );
@@ -382,23 +380,6 @@ impl World {
         backup.replica.recover(index);
         self.store(backup.replica);
         self.note_lost_records(backup.time);
-    }
-
-    fn raise_version(&mut self) {
-        if self.cluster.replica.version() == 6 {
-            return;
-        }
-        self.trace(format_args!("** the cluster version is raised"));
-        if self.hooks.iter().any(|hook| hook.turn.is_some()) {
-            self.count("raise during a turn");
-        }
-
-        let mut replica = self.cluster.replica.clone();
-        replica.raise_version();
-        self.cluster.elect_leader();
-        self.store(replica);
-        self.note_lost_records(0);
-        self.back_up();
     }
 
     fn stop_service(&mut self, victim: &Victim) {

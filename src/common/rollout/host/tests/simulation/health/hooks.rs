@@ -7,7 +7,6 @@ use oxetcd_fleet::rollout::{
     Change, HookFacts, HookProgress, Obstacle, Request, Response, RolloutStep, Verdict,
 };
 
-use super::super::release::Release;
 use super::cluster::Sender;
 use super::config::Config;
 use super::edits::Loader;
@@ -162,13 +161,6 @@ impl World {
             confirmation.seen = response.revision;
             return turn.confirmed(Some(&response), now);
         }
-        let release = self.hosts[hook.host].release;
-        if release == Release::V0_2 {
-            response.queue_status = None;
-        }
-        if let Some(status) = &mut response.queue_status {
-            release.restrict_status(status);
-        }
 
         let is_halted = matches!(response.verdict, Verdict::Wait(Obstacle::Halted { .. }));
         let last_good = response
@@ -199,7 +191,6 @@ impl World {
     pub(super) fn names_services(&self, id: usize) -> bool {
         let hook = &self.hooks[id];
         self.deployments[hook.deployment].names_services
-            && self.hosts[hook.host].release.is_recent()
     }
 
     /// Lists the instances that a hook affects according to its file.
@@ -417,11 +408,8 @@ impl World {
             return;
         }
 
-        let release = self.hosts[hook.host].release;
-        release.restrict_request(&mut request, hook.was_failing);
-
         let mut origin = self.origin(hook.host);
-        if request.hook.is_none() || !matches!(request.step, RolloutStep::Ask { .. }) {
+        if !matches!(request.step, RolloutStep::Ask { .. }) {
             origin.services.clear();
         }
 

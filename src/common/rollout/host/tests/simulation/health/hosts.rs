@@ -7,7 +7,6 @@ use oxetcd_fleet::rollout::{
     Cause, Change, HookProgress, Obstacle, RebootRequest, StepOrigin, StepTrust, Verdict,
 };
 
-use super::super::release::Release;
 use super::announcers::{Life, Stop};
 use super::cluster::Sender;
 use super::plain_hooks::PlainHook;
@@ -21,7 +20,6 @@ const REBOOT_PATIENCE: Millis = 30 * SECOND;
 #[derive(Debug, Default)]
 pub(super) struct Host {
     pub(super) name: String,
-    pub(super) release: Release,
     pub(super) instances: Range<usize>,
     pub(super) hooks: Range<usize>,
     pub(super) plain_hook: Option<PlainHook>,
@@ -196,17 +194,13 @@ impl World {
     }
 
     fn request_reboot(&mut self, host: usize, preceded_since: Option<Millis>) {
-        let change = if self.hosts[host].release == Release::V0_2 {
-            self.to_drain(host, Cause::Reboot, Some("update"))
-        } else {
-            Change::Reboot(RebootRequest {
-                host: self.hosts[host].name.clone(),
-                reason: Some("update".to_owned()),
-                seen: self.cluster.replica.revision(),
-                is_overdue: preceded_since.is_some_and(|since| self.now >= since + REBOOT_PATIENCE),
-                origin: self.origin(host),
-            })
-        };
+        let change = Change::Reboot(RebootRequest {
+            host: self.hosts[host].name.clone(),
+            reason: Some("update".to_owned()),
+            seen: self.cluster.replica.revision(),
+            is_overdue: preceded_since.is_some_and(|since| self.now >= since + REBOOT_PATIENCE),
+            origin: self.origin(host),
+        });
         self.send_change(change, Sender::Reboot(host));
     }
 }

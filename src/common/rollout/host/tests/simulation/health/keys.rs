@@ -125,7 +125,7 @@ impl World {
                 api: group.api,
                 since,
                 time: self.now / SECOND,
-                is_legacy: self.cluster.replica.version() < 6,
+                is_legacy: false,
                 is_write: command == Command::Set,
                 undo_on_failure: command == Command::ApplyWithUndo
                     && self.defect != Some(Defect::IgnoresUndoFlag),

@@ -48,9 +48,8 @@ use self::primary::WebPrimary;
 use self::reports::Reporter;
 use self::services::{Instance, Process};
 pub(super) use self::trials::to_failure;
-use super::release::Release;
 use super::replica::Replica;
-use super::seeds::RunResult;
+use super::seeds::{RunResult, skip_draws};
 
 /// A duration, or the time since the start of the run.
 type Millis = u64;
@@ -64,14 +63,6 @@ const STEP: Millis = 500;
 const CYCLE_CHECK_INTERVAL: Millis = 10 * SECOND;
 
 const NEVER: Millis = Millis::MAX;
-
-/// The rules that a run judges.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Rules {
-    /// Cluster version 6. Some runs begin at version 5, and are judged from the raise on.
-    Current,
-    Version5,
-}
 
 /// A defect that a test plants around the real code, to show that the checks notice it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,7 +81,6 @@ enum Defect {
 
 struct World {
     random: Random,
-    rules: Rules,
     defect: Option<Defect>,
     is_traced: bool,
     start: Instant,
@@ -120,13 +110,11 @@ struct World {
 }
 
 impl World {
-    fn new(seed: u64, rules: Rules) -> Self {
+    fn new(seed: u64) -> Self {
         let mut random = Random::new(seed);
         let replica = match random.below(20) {
-            _ if rules == Rules::Version5 => Replica::new(5),
-            0 | 1 => Replica::new(5),
             2 => Replica::Encoded(RecordTable::default()),
-            _ => Replica::new(6),
+            _ => Replica::new(),
         };
 
         let services: &[Option<Service>] = match random.below(10) {
@@ -143,7 +131,6 @@ impl World {
 
         let mut world = Self {
             random,
-            rules,
             defect: None,
             is_traced: false,
             start: Instant::now(),
@@ -166,38 +153,22 @@ impl World {
             coverage: BTreeSet::new(),
         };
         world.populate();
-        world.mix_releases(seed);
         world.store(replica);
         world
     }
 
     fn populate(&mut self) {
         let announcer = Announcer::draw(&mut self.random);
-        let releases: &[Release] = match self.random.below(10) {
-            // An older agent fails its turn if a primary moves.
-            _ if self
-                .deployments
-                .iter()
-                .any(|deployment| deployment.service == Some(Service::Database)) =>
-            {
-                &[Release::Current]
-            }
-            0 => &[Release::Current, Release::V0_3],
-            1 => &[Release::Current, Release::V0_3, Release::V0_2],
-            _ => &[Release::Current],
-        };
-
-        let supports_key_hooks =
-            releases == [Release::Current] && self.cluster.replica.version() >= 6;
-        if supports_key_hooks && self.random.permille(300) {
+        skip_draws(&mut self.random, 1);
+        if self.random.permille(300) {
             self.deployments[0].is_from_key = true;
             self.deployments[0].unused_key = None;
         }
 
         for number in 0..*self.random.pick(&[2, 2, 2, 3, 3, 3, 4, 5]) {
-            let release = *self.random.pick(releases);
+            skip_draws(&mut self.random, 1);
             let is_new = number >= 2 && self.random.permille(120);
-            self.add_host(release, is_new, &announcer);
+            self.add_host(is_new, &announcer);
         }
 
         let primary = self.instances_of_service(Service::Database).next();
@@ -206,23 +177,8 @@ impl World {
         self.judge = Judge::new(self);
     }
 
-    /// Gives some hosts of every fourth fleet release 0.6.0. Release 0.7.0 differs from the current one
-    /// only in the order, which the simulation of a site has.
-    fn mix_releases(&mut self, seed: u64) {
-        let mut random = Random::new(!seed);
-        if !random.permille(250) {
-            return;
-        }
-
-        for host in &mut self.hosts {
-            if random.permille(600) {
-                host.release = host.release.min(Release::V0_6);
-            }
-        }
-    }
-
     /// Adds a host with all hooks and services. A new one has no files, and boots while the events happen.
-    fn add_host(&mut self, release: Release, is_new: bool, announcer: &Announcer) {
+    fn add_host(&mut self, is_new: bool, announcer: &Announcer) {
         let host = self.hosts.len();
         let first_instance = self.instances.len();
         let first_hook = self.hooks.len();
@@ -251,11 +207,9 @@ impl World {
         } else {
             0
         };
-        let has_plain_hook =
-            release.is_recent() && !self.deployments[0].is_from_key && self.random.permille(300);
+        let has_plain_hook = !self.deployments[0].is_from_key && self.random.permille(300);
         self.hosts.push(Host {
             name: format!("h{host}"),
-            release,
             instances: first_instance..self.instances.len(),
             hooks: first_hook..self.hooks.len(),
             plain_hook: has_plain_hook.then(PlainHook::default),

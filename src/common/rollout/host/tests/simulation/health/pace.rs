@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use oxetcd_fleet::rollout::{AtOnce, MinHealthy, Pace};
 
 use super::super::seeds::{PinnedSeed, Seeds, all_seeds, check_pinned_seeds};
+use super::World;
 use super::checks::Promise;
 use super::config::Service;
-use super::{Rules, World};
 use crate::coordinator::rules::{REMOVED, Rule};
 
 /// The situations that the runs must reach.
@@ -101,11 +101,9 @@ const PINNED: &[PinnedSeed] = &[
 impl World {
     /// Returns the fleet of `seed` with a pace, unless a site could not describe it.
     pub(super) fn with_pace(seed: u64) -> Option<Self> {
-        let mut world = Self::new(seed, Rules::Current);
-        let is_current = world.cluster.replica.version() >= 6
-            && world.hosts.iter().all(|host| host.release.is_recent());
+        let mut world = Self::new(seed);
         let mut services = world.deployments.iter().map(|hook| hook.service);
-        if !is_current || services.any(|service| service == Some(Service::Database)) {
+        if services.any(|service| service == Some(Service::Database)) {
             return None;
         }
 

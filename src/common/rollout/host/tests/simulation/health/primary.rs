@@ -12,7 +12,7 @@ use super::super::seeds::{PinnedSeed, Seeds, all_seeds, check_pinned_seeds};
 use super::announcers::Life;
 use super::checks::{Promise, REPORT_LAG};
 use super::config::{Config, Service};
-use super::{Millis, Rules, SECOND, World};
+use super::{Millis, SECOND, World};
 use crate::coordinator::rules::{REMOVED, Rule};
 
 /// The timeout of the check. In this model, it also covers the way of the report.
@@ -89,16 +89,14 @@ struct HostCheck {
 }
 
 impl World {
-    /// Returns the fleet of `seed` with a primary, unless it is too old for one. Every second fleet has a pace.
+    /// Returns the fleet of `seed` with a primary, unless it has no web service. Every second fleet has a pace.
     pub(super) fn with_primary(seed: u64) -> Option<Self> {
         let mut world = if seed.is_multiple_of(2) {
             Self::with_pace(seed)?
         } else {
-            Self::new(seed, Rules::Current)
+            Self::new(seed)
         };
-        let is_current = world.cluster.replica.version() >= 6
-            && world.hosts.iter().all(|host| host.release.is_recent());
-        if !is_current || world.deployments[0].service != Some(Service::Web) {
+        if world.deployments[0].service != Some(Service::Web) {
             return None;
         }
 

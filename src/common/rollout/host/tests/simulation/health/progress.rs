@@ -14,9 +14,6 @@ impl World {
     /// without `rollout`, or the loader of hooks from keys.
     pub(super) fn list_progress(&self, host: usize) -> Vec<HookProgress> {
         let host = &self.hosts[host];
-        if !host.release.is_recent() {
-            return Vec::new();
-        }
 
         let mut list = Vec::from_iter(
             self.hooks[host.hooks.clone()]

@@ -3,9 +3,9 @@
 use oxetcd_fleet::rollout::MinHealthy;
 
 use super::super::seeds::{PinnedSeed, Seeds, all_seeds, check_pinned_seeds};
+use super::World;
 use super::checks::Promise;
 use super::config::Service;
-use super::{Rules, World};
 use crate::coordinator::rules::{REMOVED, Rule};
 
 const PINNED: &[PinnedSeed] = &[
@@ -26,16 +26,12 @@ const PINNED: &[PinnedSeed] = &[
 ];
 
 impl World {
-    /// Returns the fleet of `seed` with a minimum, unless it is too small or too old for one.
+    /// Returns the fleet of `seed` with a minimum, unless it is too small for one.
     fn with_minimum(seed: u64) -> Option<Self> {
-        let mut world = Self::new(seed, Rules::Current);
-        let is_complete = world
-            .hosts
-            .iter()
-            .all(|host| host.release.is_recent() && host.off_until == Some(0));
+        let mut world = Self::new(seed);
+        let is_complete = world.hosts.iter().all(|host| host.off_until == Some(0));
         let has_web = world.deployments[0].service == Some(Service::Web);
-        if !is_complete || !has_web || world.hosts.len() < 3 || world.cluster.replica.version() < 6
-        {
+        if !is_complete || !has_web || world.hosts.len() < 3 {
             return None;
         }
 

@@ -6,7 +6,7 @@ use oxetcd_fleet::rollout::HookProgress;
 use oxetcd_fleet::rollout::presence::AnnouncerState;
 use oxetcd_testing::random::Random;
 
-use super::super::release::Release;
+use super::super::seeds::skip_draws;
 use super::checks::REPORT_LAG;
 use super::{Millis, SECOND, STEP, World};
 
@@ -16,9 +16,6 @@ const PROGRESS_LAG: Millis = 3 * SECOND;
 
 #[derive(Debug, Default)]
 pub(super) struct Reporter {
-    /// Whether the host sends its results as release 0.4.0 does: its reports have no numbers, and
-    /// its steps mention no edits.
-    pub(super) is_unnumbered: bool,
     lag: Millis,
     progress_lag: Millis,
     /// The host's recent states, the newest first.
@@ -34,8 +31,8 @@ struct Snapshot {
 
 impl Reporter {
     pub(super) fn draw(random: &mut Random) -> Self {
+        skip_draws(random, 1);
         Self {
-            is_unnumbered: random.permille(250),
             lag: *random.pick(&[0, 0, STEP, REPORT_LAG]),
             progress_lag: *random.pick(&[0, SECOND, PROGRESS_LAG]),
             recent: VecDeque::new(),
@@ -46,15 +43,7 @@ impl Reporter {
         self.recent.clear();
     }
 
-    fn remember(&mut self, mut snapshot: Snapshot) {
-        for progress in &mut snapshot.progress {
-            if self.is_unnumbered
-                && let Some(failure) = &mut progress.failure
-            {
-                failure.seen = None;
-            }
-        }
-
+    fn remember(&mut self, snapshot: Snapshot) {
         self.recent
             .pop_back_if(|oldest| oldest.time + REPORT_LAG + PROGRESS_LAG < snapshot.time);
         self.recent.push_front(snapshot);
@@ -69,7 +58,7 @@ impl Reporter {
 
 impl World {
     pub(super) fn send_report(&mut self, host: usize) {
-        if self.hosts[host].release == Release::V0_2 || !self.is_connected(host) {
+        if !self.is_connected(host) {
             return self.hosts[host].reporter.disconnect();
         }
 

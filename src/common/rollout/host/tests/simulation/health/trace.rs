@@ -23,9 +23,9 @@ impl World {
             self.trace(format_args!("{:?}", self.instances[id].announcer));
         }
 
-        let releases: Vec<_> = self.hosts.iter().map(|host| host.release).collect();
         self.trace(format_args!(
-            "hosts {releases:?}, reload time {} ms",
+            "{} hosts, reload time {} ms",
+            self.hosts.len(),
             self.balancer.reload_time
         ));
     }

@@ -1,8 +1,7 @@
 //! The effect of each step of a trial on a simulated host. The real deployer chooses the steps.
 
-use oxetcd_fleet::rollout::{CauseKind, FailureCause, TurnStep, TurnTerms};
+use oxetcd_fleet::rollout::{CauseKind, FailureCause, TurnStep};
 
-use super::super::release::Release;
 use super::World;
 use super::announcers::Life;
 use super::config::{Config, Effect};
@@ -18,12 +17,6 @@ pub(crate) fn to_failure(step: TurnStep, reason: &str) -> Fault {
 
 impl World {
     pub(super) fn begin_trial(&mut self, id: usize, mut trial: Box<Trial>) {
-        if !self.hosts[self.hooks[id].host].release.is_recent() {
-            self.count("turn of an older agent");
-            trial.terms.granted = TurnTerms::default();
-            trial.terms.proven = None;
-        }
-
         self.count_trial(id, &trial);
         match trial.kind {
             TrialKind::Change | TrialKind::Checks => {
@@ -73,9 +66,6 @@ impl World {
             Effect::WrongResponses | Effect::NeverWorks => "trial: failure",
             Effect::Rejected => "trial: rejection",
         };
-        if self.hosts[hook.host].release == Release::V0_6 {
-            self.count("turn of release 0.6.0");
-        }
 
         self.count(effect);
         let instance = self.hooks[id].instance;

@@ -1,6 +1,4 @@
 //! One change or rollback on a host. It carries out the actions of the real turn, whose command is `systemctl restart`.
-//!
-//! An older agent is the same turn without the inputs that its release lacks: outages, takeovers and the state of units.
 
 use std::time::Duration;
 
@@ -81,8 +79,7 @@ impl World {
     fn can_cancel(&self, id: usize) -> bool {
         let hook = &self.hooks[id];
         let running = hook.deployer.as_ref().zip(hook.trial.as_ref());
-        self.hosts[hook.host].release.can_cancel()
-            && running.is_some_and(|(deployer, trial)| deployer.can_cancel(trial))
+        running.is_some_and(|(deployer, trial)| deployer.can_cancel(trial))
     }
 
     /// Ends the turn of a hook that is killed. systemd completes a restart that the command has queued.
@@ -231,20 +228,16 @@ impl World {
 
     fn observe_turn(&self, id: usize, running: &RunningTurn) -> Observation {
         let hook = &self.hooks[id];
-        let release = self.hosts[hook.host].release;
         let is_connected = self.is_connected(hook.host);
         let has_other_value = self.deployments[hook.deployment].config.value != hook.wanted.value;
 
         let services = hook.owed.iter().map(|&owed| {
-            let status = if release.is_recent() {
-                self.observe_service(owed, running.has_restarted && hook.instance == Some(owed))
-            } else {
-                self.observe_announcer(owed)
-            };
+            let status =
+                self.observe_service(owed, running.has_restarted && hook.instance == Some(owed));
             (self.instances[owed].key.clone(), status)
         });
         Observation {
-            is_cluster_down: !is_connected && release.is_recent(),
+            is_cluster_down: !is_connected,
             has_newer_files: has_other_value
                 && self.deployments[hook.deployment].definition() == hook.loader.running
                 && is_connected
@@ -270,9 +263,7 @@ impl World {
                 AnnouncementState::Announced
             }
             (_, AnnouncerState::Withdrawn) if host.knows_drain => AnnouncementState::Drained,
-            (_, AnnouncerState::Disconnected) if host.release.is_recent() => {
-                AnnouncementState::Disconnected
-            }
+            (_, AnnouncerState::Disconnected) => AnnouncementState::Disconnected,
             (Life::Running, _) => AnnouncementState::Absent("not announced".to_owned()),
         };
         ServiceStatus {

@@ -16,7 +16,6 @@ const SITUATIONS: &[&str] = &[
     "finale: change during a wait for precedence",
     "finale: undo during a hold",
     "judged: change during an outage",
-    "judged: crash loop on release 0.6.0",
     "judged: disturbed success",
     "judged: effect",
     "judged: failure",
@@ -44,7 +43,6 @@ const SITUATIONS: &[&str] = &[
     "restart of the hooks",
     "rollout wait",
     "superseded change",
-    "turn of an older release",
     "wait: predecessor",
     "wait: retirement",
     "wait: successor",
@@ -63,11 +61,6 @@ const PINNED: &[PinnedSeed] = &[
         seed: 71,
         case: "newer keys cancel the change of a successor",
         situations: &["cancelled change", "wait: unused turn"],
-    },
-    PinnedSeed {
-        seed: 39,
-        case: "keys arrive during the turn of an older release",
-        situations: &["older release begins newer keys in its turn"],
     },
     PinnedSeed {
         seed: 37,

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use oxetcd_fleet::rollout::RolloutStep;
 use oxetcd_fleet::rollout::state::Participant;
 
-use super::super::release::Release;
 use super::jobs::RunningJob;
 use super::member::to_group;
 use super::store::{SiteFile, Write, is_bad};
@@ -212,14 +211,6 @@ impl World {
             return;
         }
 
-        // Older releases begin newer keys at once in a turn that they already hold.
-        let hook = self.hosts[host].hooks[service].as_ref();
-        if hook.is_some_and(|hook| hook.continues_turn)
-            && self.hosts[host].release < Release::Current
-        {
-            return self.count("older release begins newer keys in its turn");
-        }
-
         let undone = last.change.undoes.and_then(|id| self.store.find(id));
         let is_reversed = undone.is_some_and(|undone| undone.change.undoes.is_none());
         let has_undone_value = self.hosts[host].passed(DB) == Some(before[DB].value);
@@ -255,10 +246,7 @@ impl World {
     /// Judges a hook that is about to replace its files.
     pub(super) fn check_installation(&mut self, host: usize, service: usize) {
         let is_first_try = self.hook(host, service).cancellations == 0;
-        if self.has_newer_files(host, service)
-            && is_first_try
-            && self.hosts[host].release.can_cancel()
-        {
+        if self.has_newer_files(host, service) && is_first_try {
             self.fail(
                 Promise::InstallsLatest,
                 format!("{} gets outdated files on h{host}", SERVICES[service]),
@@ -268,9 +256,6 @@ impl World {
 
     /// Judges the end of an apply of the good `file`, during which only `host` had a fault.
     pub(super) fn check_blame(&mut self, host: usize, file: SiteFile) {
-        if self.hosts[host].release == Release::V0_6 {
-            self.count("judged: crash loop on release 0.6.0");
-        }
         if self.store.file() != file {
             self.fail(
                 Promise::BlamesOnlyBadChanges,
@@ -316,7 +301,7 @@ impl World {
             .participant(HOSTS[host], &to_group(service));
         let has_turn = participant.is_some_and(Participant::has_turn);
 
-        if is_waiting && has_turn && self.hosts[host].release == Release::Current {
+        if is_waiting && has_turn {
             self.fail(
                 Promise::WaitsOutsideTurns,
                 format!("{} waits in its turn on h{host}", SERVICES[service]),

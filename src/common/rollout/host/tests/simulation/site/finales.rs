@@ -2,7 +2,6 @@
 
 use oxetcd_fleet::rollout::Obstacle;
 
-use super::super::release::Release;
 use super::{DB, HOSTS, Millis, SECOND, SERVICES, STEP, WEB, World};
 use crate::host::Status;
 
@@ -18,14 +17,8 @@ const ROLLBACK_TIME: Millis = 10 * SECOND;
 impl World {
     pub(super) fn run_finale(&mut self) {
         self.settled_at = self.now;
-        let is_mixed = self
-            .hosts
-            .iter()
-            .any(|host| host.release < Release::Current);
 
         match self.random.below(10) {
-            0..=4 if is_mixed => self.apply_beside_crash_loop(),
-            _ if is_mixed => self.apply_during_hold(),
             0 => self.apply_beside_crash_loop(),
             1 => self.apply_during_outage(),
             2 => self.apply_during_hold(),

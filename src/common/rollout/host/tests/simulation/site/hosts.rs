@@ -10,7 +10,6 @@ use oxetcd_fleet::rollout::{
 };
 use oxetcd_testing::random::Random;
 
-use super::super::release::Release;
 use super::store::{ServiceFile, is_bad};
 use super::trials::RunningTrial;
 use super::{DB, Defect, Millis, SECOND, SERVICES, SITE, WEB, World};
@@ -25,7 +24,6 @@ const AFTERMATH: Millis = 5 * SECOND;
 
 #[derive(Default)]
 pub(super) struct Host {
-    pub(super) release: Release,
     pub(super) off_until: Millis,
     /// The end of a fault in which a service works with no value.
     pub(super) broken_until: [Millis; SERVICES.len()],
@@ -55,12 +53,8 @@ pub(super) struct Hook {
     pub(super) is_command_pending: bool,
     /// Whether the service was up before the unfinished change.
     pub(super) was_announced: bool,
-    /// The result of the run of `verify` before a degraded turn.
-    pub(super) was_failing: Option<bool>,
     /// Whether the hook has reported no result of its last granted turn.
     pub(super) has_open_turn: bool,
-    /// Whether that was so when the latest turn was granted.
-    pub(super) continues_turn: bool,
     /// The number of changes that it has cancelled since it last replaced files.
     pub(super) cancellations: u8,
     pub(super) wanted: ServiceFile,
@@ -73,9 +67,9 @@ pub(super) struct Hook {
 }
 
 impl Host {
-    pub(super) fn draw(random: &mut Random, releases: &[Release]) -> Self {
+    pub(super) fn draw(random: &mut Random) -> Self {
+        super::super::seeds::skip_draws(random, 1);
         Self {
-            release: *random.pick(releases),
             report_interval: *random.pick(&[1, 1, 2]) * SECOND,
             has_prepare: random.permille(500),
             ..Self::default()
@@ -306,7 +300,6 @@ impl World {
 
     fn act(&mut self, host: usize, service: usize) {
         let now = self.instant();
-        let release = self.hosts[host].release;
 
         while self.hook(host, service).trial.is_none() {
             let facts = self.gather_facts(host, service);
@@ -323,8 +316,7 @@ impl World {
                     hook.saved = progress;
                     deployer.saved(Ok::<(), &str>(()), now);
                 }
-                Task::Send(mut request) => {
-                    release.restrict_request(&mut request, hook.was_failing);
+                Task::Send(request) => {
                     let response = self.send_step(host, service, *request);
                     let deployer = self.hook(host, service).deployer();
                     deployer.responded(Ok::<_, &str>(response), now);
@@ -351,7 +343,6 @@ impl World {
 
     fn ask_order(&mut self, host: usize, service: usize, facts: &HostFacts) {
         let now = self.instant();
-        let release = self.hosts[host].release;
         let hook = self.hook(host, service);
         let mut query = OrderQuery {
             hook: SERVICES[service].to_owned(),
@@ -364,7 +355,6 @@ impl World {
         };
 
         let need = hook.deployer().complete_query(&mut query, facts, now);
-        query.can_return_turn &= release == Release::Current;
 
         let mut clearance = Clearance::default();
         if need != QueryNeed::Needless && self.defect != Some(Defect::IgnoresOrder) {

@@ -155,7 +155,6 @@ impl World {
         ));
         if response.verdict == Verdict::Accepted {
             let hook = self.hook(host, service);
-            hook.continues_turn = hook.has_open_turn;
             hook.has_open_turn = match step {
                 RolloutStep::Ask { .. } => true,
                 RolloutStep::Failed { phase, .. } => !phase.is_undone(),
@@ -183,9 +182,8 @@ impl World {
             return status.clone();
         }
 
-        let mut status =
+        let status =
             member.with_queue(|queue| queue.queue_status(HOSTS[host], Some(&to_group(service))));
-        self.hosts[host].release.restrict_status(&mut status);
         member.statuses.insert((host, service), status.clone());
         status
     }

@@ -24,7 +24,6 @@ use self::hosts::Host;
 use self::jobs::RunningJob;
 use self::member::Member;
 use self::store::{SiteFile, Store, is_bad};
-use super::release::Release;
 use crate::coordinator::Coordinator;
 
 /// A duration, or the time since the start of the run.
@@ -77,13 +76,10 @@ struct World {
 impl World {
     fn new(seed: u64) -> Self {
         let mut random = Random::new(seed);
-        let releases: &[Release] = match random.below(4) {
-            0 => &[Release::Current, Release::V0_7, Release::V0_6],
-            _ => &[Release::Current],
-        };
+        super::seeds::skip_draws(&mut random, 1);
 
         Self {
-            hosts: HOSTS.map(|_| Host::draw(&mut random, releases)),
+            hosts: HOSTS.map(|_| Host::draw(&mut random)),
             random,
             defect: None,
             is_traced: false,

@@ -5,7 +5,6 @@ use std::time::Duration;
 use oxetcd_fleet::rollout::{Baseline, TurnStep};
 
 use super::super::health::to_failure;
-use super::super::release::Release;
 use super::{Millis, SECOND, SERVICES, WEB, World};
 use crate::host::deployer::{Fault, FaultKind, Step, Trial, end_attempt};
 use crate::host::turn::{Observation, TurnAction, TurnEnd, TurnMachine, TurnPhase, TurnPlan};
@@ -90,21 +89,16 @@ impl World {
         }
 
         let is_crashing = self.hosts[host].crashing == Some(service);
-        let counts_crashes = self.hosts[host].release >= Release::V0_7;
         let hook = self.hook(host, service);
         hook.evidence.baseline = hook.deployer().evidence().baseline;
         match step {
             Step::NoteServices if !hook.is_command_pending => {
                 hook.was_announced = is_working || is_crashing;
-                hook.was_failing = None;
-                if is_crashing && counts_crashes {
+                if is_crashing {
                     trial.findings.restarts = Baseline::CRASH_LOOP;
                 }
             }
-            Step::ProbeBefore => {
-                trial.findings.passes = Some(is_working);
-                hook.was_failing = Some(!is_working);
-            }
+            Step::ProbeBefore => trial.findings.passes = Some(is_working),
             Step::Stage => trial.findings.has_changes = hook.files != Some(hook.wanted.value),
             Step::Withdraw if !trial.kind.is_return() && time < running.prepares_until => {
                 return None;
@@ -141,9 +135,7 @@ impl World {
     fn is_cancelled(&mut self, host: usize, service: usize, trial: &Trial) -> bool {
         let is_ending = self.gather_facts(host, service).stop.is_some();
         let is_unwanted = is_ending || self.has_newer_files(host, service);
-        is_unwanted
-            && self.hosts[host].release.can_cancel()
-            && self.hook(host, service).deployer().can_cancel(trial)
+        is_unwanted && self.hook(host, service).deployer().can_cancel(trial)
     }
 
     pub(super) fn has_newer_files(&mut self, host: usize, service: usize) -> bool {
@@ -230,9 +222,6 @@ impl World {
             trial.kind,
             result.as_ref().map_err(|fault| fault.kind)
         ));
-        if self.hosts[host].release < Release::Current {
-            self.count("turn of an older release");
-        }
 
         let now = self.instant();
         let facts = self.gather_facts(host, service);

@@ -2,12 +2,10 @@
 
 use oxetcd_fleet::rollout::Cause;
 
-use super::super::super::release::Release;
 use super::super::announcers::Life;
 use super::super::cluster::TICK_INTERVAL;
 use super::super::config::{Effect, Service};
 use super::super::{Millis, SECOND, STEP, World};
-use super::Judge;
 use super::history::Grant;
 
 /// The longest time that a report takes to reach the leader.
@@ -25,24 +23,15 @@ const STEP_DELAY: Millis = 8 * SECOND;
 /// The time in which an idle hook repeats its last step.
 pub(super) const STEP_INTERVAL: Millis = 30 * SECOND + STEP_DELAY;
 
-impl Judge {
-    /// Returns whether the cluster must know that the fleet has run the first values. Cluster version 5 keeps no such list.
-    pub(crate) fn remembers_first_values(&self) -> bool {
-        !self.has_lost_first_values
-    }
-}
-
 impl World {
     /// Returns **the detection delay**: the time for which the cluster may take a failed instance for healthy.
     ///
-    /// For a failed service, that is `check-interval` times `check-failures`. For a host that is dead or cut off, it is 10 s,
-    /// or the TTL if the host sends no reports. The way of a report and of a commit adds 1.5 s.
+    /// For a failed service, that is `check-interval` times `check-failures`. For a host that is dead or cut off, it is 10 s.
+    /// The way of a report and of a commit adds 1.5 s.
     pub(crate) fn detection_delay(&self, id: usize) -> Millis {
         let instance = &self.instances[id];
         let delay = if self.is_connected(instance.host) {
             self.check_delay(id)
-        } else if self.hosts[instance.host].release == Release::V0_2 {
-            instance.announcer.ttl
         } else {
             SILENCE
         };
@@ -56,12 +45,10 @@ impl World {
     }
 
     /// Returns the time for which two instances must serve together before the cluster has to protect their service. That
-    /// is a check's interval and timeout, or 20 s with an older announcer. A declaration only has to arrive.
+    /// is a check's interval and timeout. A declaration only has to arrive.
     pub(crate) fn redundancy_delay(&self) -> Millis {
         let announcer = &self.instances[0].announcer;
-        let check_period = if self.hosts.iter().any(|host| !host.release.is_recent()) {
-            20 * SECOND
-        } else if announcer.declares_redundancy {
+        let check_period = if announcer.declares_redundancy {
             0
         } else {
             2 * announcer.check_interval
@@ -75,9 +62,7 @@ impl World {
         let delay = self.redundancy_delay();
         let was_observed = last_start == 0 || self.now >= last_start + SILENCE + delay;
 
-        let has_served = |id: usize| {
-            self.judge.instances[id].healthy.has_lasted(delay, self.now) && self.is_attributable(id)
-        };
+        let has_served = |id: usize| self.judge.instances[id].healthy.has_lasted(delay, self.now);
         let has_newcomer = self
             .peers(id)
             .any(|peer| self.judge.instances[peer].healthy.start + delay > self.now);
@@ -86,12 +71,6 @@ impl World {
             && !has_newcomer
             && has_served(id)
             && self.peers(id).any(has_served)
-    }
-
-    /// Returns whether the cluster can tell which host an instance belongs to. Without reports, that takes a registered hook.
-    fn is_attributable(&self, id: usize) -> bool {
-        let host = self.instances[id].host;
-        self.hosts[host].release != Release::V0_2 || self.judge.hosts[host].dismissed_at == 0
     }
 
     /// Lists the instances of a host whose recovery, if they had failed, is no longer news to the cluster.
@@ -127,8 +106,7 @@ impl World {
                 && self.instances[id].deadline.is_none()
         };
 
-        let can_tell = self.deployments[hook.deployment].has_verify
-            && self.hosts[hook.host].release.is_recent();
+        let can_tell = self.deployments[hook.deployment].has_verify;
         hook.instance.is_some_and(is_down)
             && (can_tell || self.list_affected(id).into_iter().all(is_down))
     }
@@ -148,11 +126,9 @@ impl World {
         let history = &self.judge.instances[peer];
         let host = &self.judge.hosts[instance.host];
 
-        // An older announcer does not wait for the balancer, and no announcer waits for one that is failing.
-        let is_old = !self.hosts[instance.host].release.is_recent();
+        // No announcer waits for a balancer that is failing.
         let awaits_balancer = history.healthy.end == self.now
-            && (is_old
-                || self.judge.balancer_failed_at + self.balancer.reload_time + STEP >= granted);
+            && self.judge.balancer_failed_at + self.balancer.reload_time + STEP >= granted;
 
         // An operator who releases a host at work takes the risk that it goes out too.
         let has_void_turn = self.hosts[instance.host]
@@ -201,7 +177,7 @@ impl World {
         let instance = &self.instances[id];
         // The retry of a hook that has never passed needs no turn, and so withdraws nothing.
         let is_first_run = hook.is_some_and(|hook| self.hooks[hook].good.is_none());
-        if is_first_run || !self.hosts[instance.host].release.is_recent() {
+        if is_first_run {
             return true;
         }
 
@@ -222,10 +198,8 @@ impl World {
         (!is_withdrawn_early || has_lost_peer) && (!instance.announcer.is_bound || was_delayed)
     }
 
-    /// Returns whether a good change may fail on a host: an affected service had a fault during the turn, or an older agent
-    /// has counted an outage towards its timeout.
+    /// Returns whether a good change may fail on a host: an affected service had a fault during the turn.
     pub(super) fn may_fail_good_change(&self, hook: usize) -> bool {
-        let host = self.hooks[hook].host;
         let since = self.judge.grants[hook].first_time;
         let had_fault = self.list_affected(hook).into_iter().any(|id| {
             // A restart cures the faults that ended with it.
@@ -241,7 +215,7 @@ impl World {
             }
         });
 
-        had_fault || self.may_miss_takeover(hook) || !self.hosts[host].release.is_recent()
+        had_fault || self.may_miss_takeover(hook)
     }
 
     /// Returns whether a former primary may wait for its role although another host has it, because the cluster has lost the
@@ -312,7 +286,7 @@ impl World {
     /// Returns whether a good change may be halted, because nothing tells the host's fault from one that the change caused.
     pub(super) fn may_halt_good_change(&self, hook: usize) -> bool {
         let grant = &self.judge.grants[hook];
-        let has_new_fault = self.list_affected(hook).into_iter().any(|id| {
+        self.list_affected(hook).into_iter().any(|id| {
             let history = &self.judge.instances[id];
             let was_known = grant.was_down
                 && self.hooks[hook].instance == Some(id)
@@ -321,13 +295,7 @@ impl World {
             !was_known
                 && (is_recent(history.own_fault.end.max(history.failed_start_at))
                     || is_recent(history.fault.end) && self.may_mistake_shared_fault(hook))
-        });
-
-        // Without reports, a dead host looks like a dead service.
-        let host = self.hooks[hook].host;
-        let is_unheard = !self.hosts[host].release.is_recent()
-            && self.judge.hosts[host].disconnected_at >= grant.first_time;
-        has_new_fault || is_unheard
+        })
     }
 
     /// Returns whether a host may get a halted value, because it has that value already and cannot go back, or because
@@ -339,15 +307,6 @@ impl World {
         let has_rejected = hook.wanted.effect() == Effect::Rejected
             && halt.is_some_and(|(host, _)| *host == self.hosts[hook.host].name);
         has_no_way_back && hook.is_command_pending || has_rejected
-    }
-
-    /// Returns whether a replica may count as a down host, because it was the primary before a reboot or a turn at cluster version 5.
-    pub(crate) fn may_mistake_replica(&self, id: usize) -> bool {
-        let host = self.instances[id].host;
-        let turns = &self.judge.grants[self.hosts[host].hooks.clone()];
-        let mut grants = turns.iter().chain([&self.judge.hosts[host].reboot]);
-        self.instances[id].service == Service::Database
-            && grants.any(|grant| (1..=self.judge.records_lost_at).contains(&grant.time))
     }
 
     /// Returns whether a change has passed somewhere. The hook files of different hosts cannot be compared, so any edit that
@@ -467,12 +426,9 @@ impl World {
     /// Returns whether the cluster may hold the state of a host's services against its present files.
     pub(super) fn may_seem_harmed(&self, hook: usize) -> bool {
         let host = &self.hosts[self.hooks[hook].host];
-        let is_unheard = !host.release.is_recent() && !self.is_connected(self.hooks[hook].host);
-        is_unheard
-            || host
-                .instances
-                .clone()
-                .any(|id| self.judge.instances[id].fault.end == self.now)
+        host.instances
+            .clone()
+            .any(|id| self.judge.instances[id].fault.end == self.now)
     }
 
     /// Returns whether an updated host is no longer observed, because something else has taken its service out or an operator

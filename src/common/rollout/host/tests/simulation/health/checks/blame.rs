@@ -115,9 +115,6 @@ impl World {
                 .killed
                 .has_lasted(self.check_delay(instance) + STEP, self.now)
         });
-        is_dead
-            && grant.was_healthy
-            && self.hosts[hook.host].release.is_recent()
-            && !self.may_pass_dead_service(id)
+        is_dead && grant.was_healthy && !self.may_pass_dead_service(id)
     }
 }

@@ -210,9 +210,10 @@ impl World {
             index: hook.index,
             was_healthy: !is_unfinished
                 && hook.good.is_some()
-                && self.list_affected(id).iter().all(|instance| {
-                    healthy.contains(instance) && !self.may_mistake_replica(*instance)
-                }),
+                && self
+                    .list_affected(id)
+                    .iter()
+                    .all(|instance| healthy.contains(instance)),
             was_down: self.is_visibly_down(id) && (!is_unfinished || earlier.was_down),
             had_healthy_peer,
 
@@ -313,7 +314,6 @@ impl World {
     /// Records that the cluster lacks what it would have learned since this time.
     pub(crate) fn note_lost_records(&mut self, since: Millis) {
         self.judge.records_lost_at = self.now;
-        self.judge.has_lost_first_values |= since == 0;
         self.judge.forget_successes();
 
         for id in 0..self.instances.len() {

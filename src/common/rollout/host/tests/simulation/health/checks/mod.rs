@@ -25,7 +25,7 @@ use self::history::{Grant, HostHistory, InstanceHistory, Period};
 pub(super) use self::outcomes::ChangeHistories;
 use super::cluster::{Message, Sender};
 use super::config::Config;
-use super::{Millis, Rules, World};
+use super::{Millis, World};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Promise {
@@ -109,9 +109,8 @@ pub(super) struct Judge {
     balancer_failed_at: Millis,
     /// The last failure of the shared dependency.
     dependency_fault: Period,
-    /// The time of the last restore, or of the raise of the cluster version.
+    /// The time of the last restore.
     records_lost_at: Millis,
-    has_lost_first_values: bool,
     /// The last time at which no hosts waited for each other.
     acyclic_at: Millis,
 }
@@ -264,10 +263,8 @@ impl World {
 
     /// Records the first violation of the run.
     fn fail(&mut self, promise: Promise, detail: String) {
-        if self.cluster.replica.version() == 6 || self.rules == Rules::Version5 {
-            self.judge
-                .violation
-                .get_or_insert(Violation { promise, detail });
-        }
+        self.judge
+            .violation
+            .get_or_insert(Violation { promise, detail });
     }
 }

@@ -10,7 +10,7 @@ use super::super::{Millis, World};
 use super::Promise;
 use crate::verdict::{Goal, Job, JobObservations};
 
-/// The true history of the changes since cluster version 6, by their IDs. A backup has it too.
+/// The true history of the changes , by their IDs. A backup has it too.
 pub(crate) type ChangeHistories = BTreeMap<u64, ChangeHistory>;
 
 #[derive(Clone)]
@@ -47,10 +47,6 @@ impl ChangeHistory {
 
 impl World {
     pub(crate) fn note_write(&mut self, write: Write) {
-        if self.cluster.replica.version() < 6 {
-            return;
-        }
-
         let history = ChangeHistory {
             write,
             time: self.now,

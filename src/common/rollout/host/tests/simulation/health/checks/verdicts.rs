@@ -53,7 +53,7 @@ impl World {
 
     /// Skips a change in progress, whose results cannot give a verdict, and would slow the simulation down.
     fn read_final_progress(&self, id: u64) -> Option<ChangeProgress> {
-        let state = self.cluster.replica.state()?;
+        let state = self.cluster.replica.state();
         let record = state.changes.get(&id)?;
         let fleet = FleetHooks::new(state, &self.cluster.hook_reports);
         (!record.is_in_progress()).then(|| fleet.report_change(record))

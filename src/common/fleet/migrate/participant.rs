@@ -1,7 +1,7 @@
-//! The stored form of a [`Participant`], which leaders of all releases since 0.4.0 read and write.
+//! The stored form of a [`Participant`], which also reads the records of all releases since 0.4.0.
 //!
-//! An older leader copies the keys that it does not know, and leaves them as they are. So each newer
-//! key must stay true whatever that leader decides, or show when it is outdated.
+//! A leader before 0.8.0 has copied the keys that it did not know, and has left them as they were. So
+//! each newer key shows whether it is outdated. Leaders of 0.8.0 rely on that too.
 
 use std::collections::BTreeSet;
 

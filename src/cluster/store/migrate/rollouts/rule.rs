@@ -1,17 +1,18 @@
 //! The changes of the records from cluster version 5 on, where turns, reboots and drains share one queue.
 
+use super::instances::{ListAnnounced, to_service_keys};
+use super::limits::{RECORDS_MAX, check_drain};
+use super::messages::{
+    Cause, Change, Group, Obstacle, Phase, RebootRequest, Refusal, RolloutStep, StepOrigin,
+    StepTrust, Verdict,
+};
 use super::queue::{OVERTAKEN_MAX, WaiterId};
 use super::standing::RuledStep;
 use super::{HostAbsence, QueueTicket, QueuedReboot, Rank, Records, Registration, TurnQueue};
-use crate::rollout::change::{RECORDS_MAX, check_drain};
-use crate::rollout::{
-    Cause, Change, Group, ListAnnounced, Obstacle, Phase, RebootRequest, Refusal, RolloutStep,
-    StepOrigin, StepTrust, Verdict, to_service_keys,
-};
 
 impl Records {
     /// Carries out a change, as [`Records::apply`] does below cluster version 5.
-    pub fn apply_ruled(
+    pub(super) fn apply_ruled(
         &mut self,
         change: &Change,
         announced: ListAnnounced<'_>,
@@ -29,7 +30,7 @@ impl Records {
                 if own.is_some_and(|own| own.standing.trust == StepTrust::Proven)
                     && origin.as_ref().is_some_and(|one| !one.trust.is_trusted())
                 {
-                    return Err(Refusal::Unproven(host.clone()));
+                    return Err(Refusal::Unproven);
                 }
                 let Some(view) = request.step.view() else {
                     return self.apply(change);
@@ -100,7 +101,7 @@ impl Records {
     }
 
     /// Returns whether a host is not drained, and all its hooks have caught up.
-    pub fn can_return(&self, host: &str) -> bool {
+    pub(super) fn can_return(&self, host: &str) -> bool {
         let mut hooks = self.rollouts.values().filter_map(|one| one.hosts.get(host));
         !self.has_drain(host, Cause::Operator)
             && !self.has_drain(host, Cause::Reboot)

@@ -3,14 +3,18 @@
 use data_encoding::HEXLOWER;
 
 use oxetcd_base::api::Api;
-use oxetcd_fleet::rollout::legacy::*;
-use oxetcd_fleet::rollout::{Group, View, *};
 
-use super::record_codec::{decode_record_change, encode_record_change, put_records, records};
+use super::Records;
+use super::messages::*;
+use super::record_codec::{decode_record_change, put_records, records};
 use crate::encoding::binary::Reader;
 
+/// The log entry of each of `list_changes`, and the records after them, as lines of hexadecimal digits.
+pub(crate) const RECORDED: &str =
+    include_str!("../../../../../tests/data/cluster-version-5/rule.hex");
+
 /// Returns a change of each new kind. Each raises the revision by one.
-pub(crate) fn list_changes() -> Vec<Change> {
+fn list_changes() -> Vec<Change> {
     let services = |host: &str| vec![format!("services/web/{host}")];
     let origin = |host: &str| StepOrigin {
         time: 1_800_000_000,
@@ -102,9 +106,13 @@ pub(crate) fn list_changes() -> Vec<Change> {
 
 #[test]
 fn changes_and_records_of_the_rule_keep_their_bytes() {
-    let (mut state, mut text, mut image) = (Records::default(), String::new(), Vec::new());
+    let mut lines = RECORDED
+        .lines()
+        .map(|line| HEXLOWER.decode(line.as_bytes()).expect("hex"));
+    let mut state = Records::default();
+
     for (change, revision) in list_changes().into_iter().zip(2..) {
-        let body = encode_record_change(&change);
+        let body = lines.next().expect("an entry");
         assert!((1..body.len()).all(|end| decode_record_change(&body[1..end]).is_err()));
         assert_eq!(decode_record_change(&body[1..]).expect("valid"), change);
         state
@@ -114,14 +122,12 @@ fn changes_and_records_of_the_rule_keep_their_bytes() {
             state.revision == revision && change.needs_version_5(),
             "{change:?}"
         );
-        text += &(HEXLOWER.encode(&body) + "\n");
     }
+
+    let mut image = Vec::new();
     put_records(&mut image, &state);
     assert_eq!(records(&mut Reader::new(&image)).expect("valid"), state);
-    assert_eq!(
-        text + &HEXLOWER.encode(&image) + "\n",
-        include_str!("../../../../tests/data/cluster-version-5/rule.hex")
-    );
+    assert_eq!(Vec::from_iter(lines), [image]);
 }
 
 fn group() -> Group {
@@ -137,6 +143,5 @@ fn view(index: u64, state: &str) -> View {
         index,
         state: state.to_owned(),
         content: state.to_owned(),
-        gap: None,
     }
 }

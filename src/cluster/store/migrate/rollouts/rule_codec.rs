@@ -1,14 +1,11 @@
 //! Encodes and decodes the rollout and drain fields that were added in cluster version 5.
 
-use oxetcd_fleet::rollout::legacy::{
-    HaltDetail, HookStanding, HostAbsence, QueueTicket, QueuedReboot, Records,
-};
-use oxetcd_fleet::rollout::{HookFacts, StepOrigin, StepTrust};
+use super::messages::{HookFacts, StepOrigin, StepTrust};
+use super::{HaltDetail, HookStanding, HostAbsence, QueueTicket, QueuedReboot, Records};
 
-use super::access_codec::text;
-use super::record_fields::{
-    CAUSES, map, optional, put_optional, put_text, put_variant, put_view, variant, view,
-};
+use super::field_codec::{CAUSES, put_variant, put_view, variant, view};
+use crate::codec::access_codec::text;
+use crate::codec::record_fields::{map, optional, put_optional, put_text, put_texts, texts};
 use crate::encoding::binary::{Malformed, Reader, put_length, put_number};
 
 const TRUSTS: &[StepTrust] = &[StepTrust::Unproven, StepTrust::Open, StepTrust::Proven];
@@ -104,12 +101,6 @@ pub(super) fn read_additions(
     Ok(())
 }
 
-pub(super) fn put_origin(out: &mut Vec<u8>, origin: &StepOrigin) {
-    put_number(out, origin.time);
-    put_variant(out, TRUSTS, &origin.trust);
-    put_texts(out, &origin.services);
-}
-
 pub(super) fn origin(reader: &mut Reader<'_>) -> Result<StepOrigin, Malformed> {
     Ok(StepOrigin {
         time: reader.number()?,
@@ -118,41 +109,18 @@ pub(super) fn origin(reader: &mut Reader<'_>) -> Result<StepOrigin, Malformed> {
     })
 }
 
-pub(super) fn put_facts(out: &mut Vec<u8>, hook: &HookFacts) {
-    put_texts(out, &hook.keys);
-    put_texts(out, &hook.source_keys);
-    put_text(out, &hook.file);
-    put_number(out, hook.confirmed);
-    out.extend([hook.has_never_passed, hook.is_broken, hook.has_held].map(u8::from));
-    put_text(out, &hook.failed_step);
-    put_text(out, &hook.output);
-}
-
 pub(super) fn facts(reader: &mut Reader<'_>) -> Result<HookFacts, Malformed> {
     Ok(HookFacts {
         keys: texts(reader)?,
         source_keys: texts(reader)?,
         file: text(reader)?,
-        services: Vec::new(),
         confirmed: reader.number()?,
         has_never_passed: reader.flag()?,
         is_broken: reader.flag()?,
         has_held: reader.flag()?,
         failed_step: text(reader)?,
         output: text(reader)?,
-        ..HookFacts::default()
     })
-}
-
-pub(super) fn put_texts(out: &mut Vec<u8>, texts: &[String]) {
-    put_length(out, texts.len());
-    for text in texts {
-        put_text(out, text);
-    }
-}
-
-pub(super) fn texts(reader: &mut Reader<'_>) -> Result<Vec<String>, Malformed> {
-    (0..reader.length()?).map(|_| text(reader)).collect()
 }
 
 fn put_standing(out: &mut Vec<u8>, own: &HookStanding) {

@@ -4,24 +4,24 @@ use imbl::OrdMap;
 
 use oxetcd_base::api::Api;
 
+use super::limits::{RECORDS_MAX, ROLLOUTS_OF_HOST_MAX, check_drain, check_step};
+use super::messages::{Cause, Change, Group, Refusal, Request, RolloutStep, Verdict};
 use super::{HostAbsence, QueuedReboot, Rollout};
-use crate::rollout::change::{RECORDS_MAX, ROLLOUTS_OF_HOST_MAX, check_drain, check_step};
-use crate::rollout::{Cause, Change, Group, Refusal, Request, RolloutStep, Verdict};
 
 /// All rollouts and drains.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Records {
+pub(crate) struct Records {
     /// The number of changes, plus one.
-    pub revision: u64,
+    pub(super) revision: u64,
     /// The revision at which a registration was last removed; it stands for those of absent records.
-    pub removed: u64,
+    pub(super) removed: u64,
     /// The revision at which a drain last changed.
-    pub drained: u64,
-    pub rollouts: OrdMap<Group, Rollout>,
+    pub(super) drained: u64,
+    pub(super) rollouts: OrdMap<Group, Rollout>,
     /// The reason of each drain, by host and cause.
-    pub drains: OrdMap<(String, Cause), String>,
-    pub absences: OrdMap<String, HostAbsence>,
-    pub reboots: OrdMap<String, QueuedReboot>,
+    pub(super) drains: OrdMap<(String, Cause), String>,
+    pub(super) absences: OrdMap<String, HostAbsence>,
+    pub(super) reboots: OrdMap<String, QueuedReboot>,
 }
 
 impl Default for Records {
@@ -45,7 +45,7 @@ impl Records {
     }
 
     /// Carries out a change by the rules of cluster version 4. The revision rises if, and only if, it has an effect.
-    pub fn apply(&mut self, change: &Change) -> Result<Verdict, Refusal> {
+    pub(crate) fn apply(&mut self, change: &Change) -> Result<Verdict, Refusal> {
         let next = self.revision.saturating_add(1);
         let has_changed = match change {
             Change::Step {
@@ -94,7 +94,7 @@ impl Records {
     }
 
     /// Prepares for the hosts of a lost history, after a restore or a recovery has skipped to this index and revision.
-    pub fn recover(&mut self, v2_index: u64, v3_revision: u64) {
+    pub(crate) fn recover(&mut self, v2_index: u64, v3_revision: u64) {
         // Unused records must keep their first revision, which leaves them out of snapshots.
         if !self.is_used() {
             return;
@@ -117,7 +117,7 @@ impl Records {
     }
 
     /// Returns whether a host has any record.
-    pub fn has_host(&self, host: &str) -> bool {
+    pub(super) fn has_host(&self, host: &str) -> bool {
         self.rollouts_of(host).next().is_some()
             || self.drains.keys().any(|(drained, _)| drained == host)
             || self.absences.contains_key(host)
@@ -125,7 +125,7 @@ impl Records {
     }
 
     /// Moves the records of a renamed member, with its turns and halts. From cluster version 5 on.
-    pub fn rename(&mut self, old: &str, new: &str) {
+    pub(crate) fn rename(&mut self, old: &str, new: &str) {
         if old == new || !self.has_host(old) {
             return;
         }

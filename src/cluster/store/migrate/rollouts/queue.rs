@@ -6,9 +6,9 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::instances::{ListAnnounced, ServicePattern};
+use super::messages::{Cause, Group, Obstacle, OutCause, Phase};
 use super::{QueueTicket, Rank, Records, Registration, Rollout};
-use crate::rollout::instances::{ListAnnounced, ServicePattern};
-use crate::rollout::{Cause, Group, Obstacle, OutCause, Phase, QueuePlace, QueueStatus};
 
 /// The number of later waiters that may pass a blocked one. With none, a hook of the whole fleet would slow down all others.
 pub(super) const OVERTAKEN_MAX: u8 = 8;
@@ -18,9 +18,9 @@ pub(super) type WaiterId<'a> = (&'a str, Option<&'a Group>);
 
 /// One reason for which a host is out or drained.
 #[derive(Clone)]
-pub(super) struct Outage<'a> {
-    pub(super) host: &'a str,
-    pub(super) cause: OutCause,
+struct Outage<'a> {
+    host: &'a str,
+    cause: OutCause,
     /// The rollout that causes it.
     group: Option<&'a Group>,
     has_turn: bool,
@@ -45,12 +45,12 @@ struct Waiter<'a> {
 }
 
 /// The verdicts for all waiters at one moment.
-pub struct TurnQueue<'a> {
+pub(super) struct TurnQueue<'a> {
     records: &'a Records,
     list_announced: ListAnnounced<'a>,
     /// The results of `list_announced`.
     listings: RefCell<BTreeMap<&'a str, Vec<String>>>,
-    pub(super) outages: Vec<Outage<'a>>,
+    outages: Vec<Outage<'a>>,
     /// The hosts whose last change has failed, and was not undone.
     broken: BTreeSet<&'a str>,
     waiters: Vec<Waiter<'a>>,
@@ -66,7 +66,6 @@ impl Outage<'_> {
     fn to_obstacle(&self) -> Obstacle {
         Obstacle::Out {
             host: self.host.to_owned(),
-            cause: self.cause.clone(),
         }
     }
 }
@@ -82,7 +81,7 @@ impl<'a> Waiter<'a> {
 }
 
 impl<'a> TurnQueue<'a> {
-    pub fn new(records: &'a Records, list_announced: ListAnnounced<'a>) -> Self {
+    pub(super) fn new(records: &'a Records, list_announced: ListAnnounced<'a>) -> Self {
         let mut queue = Self {
             records,
             list_announced,
@@ -101,37 +100,9 @@ impl<'a> TurnQueue<'a> {
         queue
     }
 
-    pub fn is_empty(&self) -> bool {
-        self.waiters.is_empty()
-    }
-
     /// Returns the reason why a waiter may not begin.
-    pub fn find_obstacle(&self, host: &str, group: Option<&Group>) -> Option<Obstacle> {
+    pub(super) fn find_obstacle(&self, host: &str, group: Option<&Group>) -> Option<Obstacle> {
         self.verdicts.get(&(host, group))?.clone()
-    }
-
-    /// Returns the queue status for a hook, or for a reboot.
-    pub fn queue_status(&self, host: &str, group: Option<&Group>) -> QueueStatus {
-        let rollout = group.and_then(|group| self.records.rollouts.get(group));
-        let hook = rollout.and_then(|rollout| Some((rollout, rollout.hosts.get(host)?)));
-        QueueStatus {
-            revision: self.records.revision,
-            probe: hook.map_or(0, |(rollout, _)| rollout.probe),
-            is_drained: self.records.has_drain(host, Cause::Operator),
-            is_behind: hook.is_some_and(|(_, own)| own.standing.is_behind),
-            place: match self.verdicts.get(&(host, group)) {
-                None => QueuePlace::Absent,
-                Some(None) => QueuePlace::Ready,
-                Some(Some(obstacle)) => QueuePlace::behind(obstacle),
-            },
-            skips_hold: hook.is_some_and(|(rollout, own)| rollout.held.contains(&own.view.content)),
-            last_good: None,
-            proven: None,
-            has_lost_service: None,
-            has_minimum: false,
-            restart: None,
-            terms: None,
-        }
     }
 
     /// Lists the earlier waiters that one passes if it begins, each with whether it could begin too. Of the blocked
@@ -181,10 +152,9 @@ impl<'a> TurnQueue<'a> {
             if !is_down && standing.ticket.is_none() && own.rank != Rank::First {
                 continue;
             }
-            let hook = || group.hook.clone();
             let wish = Outage {
                 host,
-                cause: OutCause::Turn { hook: hook() },
+                cause: OutCause::Turn,
                 group: Some(group),
                 has_turn: true,
                 is_running: true,
@@ -197,7 +167,7 @@ impl<'a> TurnQueue<'a> {
                 let mut outage = wish.clone();
                 (outage.has_turn, outage.is_running) = (own.turn.is_some(), own.is_running());
                 if is_failed {
-                    outage.cause = OutCause::Broken { hook: hook() };
+                    outage.cause = OutCause::Broken;
                 }
                 self.outages.push(outage);
             }
@@ -348,7 +318,6 @@ impl<'a> TurnQueue<'a> {
         if let Some(last) = holders.nth(waiter.at_once.saturating_sub(1)) {
             return Some(Obstacle::Busy {
                 host: last.host.to_owned(),
-                namesake: false,
             });
         }
         if self.broken.contains(host) {
@@ -407,9 +376,7 @@ impl<'a> TurnQueue<'a> {
         let remains = |one: &String| service.has_instance(one) && !gone.contains(one);
         let is_last = announced.iter().any(|one| one == key) && !announced.iter().any(remains);
         is_last.then(|| Obstacle::LastInstance {
-            service: service.name(),
             host: other.host.to_owned(),
-            cause: other.cause.clone(),
         })
     }
 
@@ -429,7 +396,7 @@ impl<'a> TurnQueue<'a> {
 
     /// Returns whether an obstacle from outside the waiter's rollout ends without a further turn.
     fn is_passing(&self, obstacle: &Obstacle) -> bool {
-        let (Obstacle::Out { host, .. } | Obstacle::LastInstance { host, .. }) = obstacle else {
+        let (Obstacle::Out { host } | Obstacle::LastInstance { host }) = obstacle else {
             return false;
         };
         let mut causes = self.outages.iter().filter(|one| one.host == host);

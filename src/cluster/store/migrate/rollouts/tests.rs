@@ -1,8 +1,8 @@
-//! The limit on drains. The cases that all versions share are in the crate `oxetcd-rollout`.
+//! The limit on drains.
 
+use super::limits::RECORDS_MAX;
+use super::messages::*;
 use super::*;
-use crate::rollout::change::RECORDS_MAX;
-use crate::rollout::*;
 
 #[test]
 fn the_drains_are_bounded() {

@@ -1,9 +1,10 @@
 //! The steps of a hook from cluster version 5 on: their effect on its registration and on the halt.
 
-use super::{Halt, HaltDetail, HookStanding, QueueTicket, Rank, Registration, Rollout};
-use crate::rollout::{
-    Condition, HookFacts, Obstacle, Phase, Request, RolloutStep, StepOrigin, View, to_service_keys,
+use super::instances::to_service_keys;
+use super::messages::{
+    Condition, HookFacts, Obstacle, Phase, Request, RolloutStep, StepOrigin, View,
 };
+use super::{Halt, HaltDetail, HookStanding, QueueTicket, Rank, Registration, Rollout};
 
 /// The number of renderings for which a rollout remembers that they have passed the hold.
 const HELD_MAX: usize = 16;
@@ -174,7 +175,7 @@ impl Rollout {
     }
 
     /// Returns the last state that passed before the halt, for a host that has never passed.
-    pub fn find_last_good(&self, own: &Registration) -> Option<&View> {
+    pub(super) fn find_last_good(&self, own: &Registration) -> Option<&View> {
         let halt = self.halt.as_ref().filter(|_| own.standing.is_new)?;
         let alike = self
             .hosts

@@ -1,24 +1,17 @@
 //! Encodes and decodes rollout and drain records in the format used below cluster version 6. A Raft
 //! log entry holds one change, and a snapshot holds all records.
 
-use bytes::Bytes;
-
-use oxetcd_base::api::Api;
-use oxetcd_fleet::rollout::legacy::{Halt, HookStanding, Rank, Records, Registration, Rollout};
-use oxetcd_fleet::rollout::{
+use super::messages::{
     Change, Condition, Group, HookFacts, Phase, RebootRequest, Request, RolloutStep, StepOrigin,
 };
+use super::{Halt, HookStanding, Rank, Records, Registration, Rollout};
+use oxetcd_base::api::Api;
 
-use super::access_codec::text;
-use super::record_fields::{
-    CAUSES, map, optional, put_optional, put_text, put_variant, put_view, variant, view,
-};
-use super::rule_codec::{
-    facts, has_additions, origin, put_additions, put_facts, put_origin, put_texts, read_additions,
-    texts,
-};
+use super::field_codec::{CAUSES, put_variant, put_view, variant, view};
+use super::rule_codec::{facts, has_additions, origin, put_additions, read_additions};
+use crate::codec::access_codec::text;
+use crate::codec::record_fields::{map, optional, put_optional, put_text, texts};
 use crate::encoding::binary::{Malformed, Reader, put_length, put_number};
-use crate::encoding::kind::CHANGE_RECORDS;
 
 /// The type tags of `Change` variants, followed by the separately numbered tags of `RolloutStep`
 /// variants.
@@ -64,108 +57,9 @@ const PHASES: &[Phase] = &[
     Phase::Rejected,
 ];
 
-/// Encodes a change to the rollout and drain records as the body of a log entry.
-pub fn encode_record_change(change: &Change) -> Bytes {
-    let mut body = vec![CHANGE_RECORDS];
-    let out = &mut body;
-
-    match change {
-        Change::Step {
-            group,
-            host,
-            instance,
-            request,
-            origin,
-        } => {
-            if let Some(origin) = origin {
-                out.push(kind::STEP_WITH_ORIGIN);
-                put_origin(out, origin);
-                put_optional(out, request.hook.as_ref(), put_facts);
-            }
-
-            if let Some(instance) = instance {
-                out.push(kind::STEP_OF_INSTANCE);
-                put_number(out, *instance);
-            } else {
-                out.push(kind::STEP);
-            }
-
-            put_group(out, group);
-            put_text(out, host);
-            put_number(out, request.seen);
-            put_number(out, request.at_once.into());
-            out.push(request.recursive.into());
-            put_step(out, &request.step);
-        }
-        Change::Resume { group, seen } => {
-            out.push(kind::RESUME);
-            put_group(out, group);
-            put_number(out, *seen);
-        }
-        Change::Release { group, host, seen } => {
-            out.push(kind::RELEASE);
-            put_group(out, group);
-            put_text(out, host);
-            put_number(out, *seen);
-        }
-        Change::Drain {
-            host,
-            cause,
-            reason,
-            seen,
-            services,
-        } => {
-            if let Some(services) = services {
-                out.push(kind::DRAIN_WITH_SERVICES);
-                put_texts(out, services);
-            } else {
-                out.push(kind::DRAIN);
-            }
-
-            put_text(out, host);
-            put_variant(out, CAUSES, cause);
-            put_optional(out, reason.as_deref(), put_text);
-            put_number(out, *seen);
-        }
-        Change::Forget(host) => {
-            out.push(kind::FORGET);
-            put_text(out, host);
-        }
-        Change::Reboot(request) => {
-            out.push(kind::REBOOT);
-            put_text(out, &request.host);
-            put_optional(out, request.reason.as_deref(), put_text);
-            put_number(out, request.seen);
-            out.push(request.is_overdue.into());
-            put_origin(out, &request.origin);
-        }
-        Change::ReleaseHost { host, seen } => {
-            out.push(kind::RELEASE_HOST);
-            put_text(out, host);
-            put_number(out, *seen);
-        }
-        Change::Probe(group) => {
-            out.push(kind::PROBE);
-            put_group(out, group);
-        }
-        Change::Return { host, seen } => {
-            out.push(kind::RETURN);
-            put_text(out, host);
-            put_number(out, *seen);
-        }
-        Change::NoteServices { host, services } => {
-            out.push(kind::NOTE_SERVICES);
-            put_text(out, host);
-            put_texts(out, services);
-        }
-    }
-
-    body.into()
-}
-
 /// Decodes a change to the rollout and drain records. `fields` is the Raft log entry's body without
 /// its leading type tag.
-pub(super) fn decode_record_change(fields: &[u8]) -> Result<Change, Malformed> {
+pub(crate) fn decode_record_change(fields: &[u8]) -> Result<Change, Malformed> {
     let mut all = Reader::new(fields);
     let reader = &mut all;
 
@@ -320,44 +214,6 @@ fn host_step(
         },
         origin,
     })
-}
-
-fn put_step(out: &mut Vec<u8>, step: &RolloutStep) {
-    match step {
-        RolloutStep::Applied { view } => {
-            out.push(kind::APPLIED);
-            put_view(out, view);
-        }
-        RolloutStep::Ask {
-            view,
-            condition,
-            is_retry,
-            is_overdue,
-        } => {
-            out.push(kind::ASK);
-            put_view(out, view);
-            put_variant(out, CONDITIONS, condition);
-            out.extend([*is_retry, *is_overdue].map(u8::from));
-        }
-        RolloutStep::Failed {
-            view,
-            phase,
-            reason,
-            is_new,
-        } => {
-            out.push(kind::FAILED);
-            put_view(out, view);
-            put_variant(out, PHASES, phase);
-            put_text(out, reason);
-            out.push((*is_new).into());
-        }
-        RolloutStep::Unable { view, reason } => {
-            out.push(kind::UNABLE);
-            put_view(out, view);
-            put_text(out, reason);
-        }
-        RolloutStep::Leave => out.push(kind::LEAVE),
-    }
 }
 
 fn step(reader: &mut Reader<'_>) -> Result<RolloutStep, Malformed> {

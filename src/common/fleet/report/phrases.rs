@@ -1,6 +1,6 @@
 //! Recognizes faults in the texts of records and status lines, in order to choose the advice for them.
 
-use super::{Item, LAST_REPORTED, READ_DENIED, REFUSAL};
+use super::{READ_DENIED, REFUSAL};
 
 /// Returns whether `text` quotes a host's refusal to replace a file that the site has not written.
 pub fn tells_of_foreign_file(text: &str) -> bool {
@@ -10,10 +10,4 @@ pub fn tells_of_foreign_file(text: &str) -> bool {
 /// Returns whether `text` quotes a hook that lacks the rights to its keys.
 pub fn tells_of_denied_read(text: &str) -> bool {
     text.contains(READ_DENIED)
-}
-
-/// Returns whether the cluster has refused the announcement of `item`.
-pub(super) fn tells_of_refused_announcer(item: &Item) -> bool {
-    let status = item.detail.strip_prefix(LAST_REPORTED);
-    status.unwrap_or(&item.state).starts_with("refused")
 }

@@ -1,14 +1,13 @@
-//! The rules of one rollout: who may begin, and what a failure halts. They run when the log is applied, so a changed rule
-//! needs a new cluster version.
+//! The rules of one rollout: who may begin, and what a failure halts.
 
 use imbl::OrdMap;
 
+use super::messages::{Condition, Obstacle, Phase, Request, RolloutStep, View};
 use super::{HaltDetail, HookStanding};
-use crate::rollout::{Condition, Obstacle, Phase, Request, RolloutStep, View};
 
 /// The place of a host in the order of turns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Rank {
+pub(super) enum Rank {
     /// It has rolled back. If the next state is bad too, no further host is touched.
     First,
     Normal,
@@ -18,50 +17,50 @@ pub enum Rank {
 
 /// The record of a host in a rollout.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Registration {
+pub(super) struct Registration {
     /// The revision of its last change.
-    pub revision: u64,
-    pub at_once: u32,
-    pub recursive: bool,
-    pub phase: Phase,
+    pub(super) revision: u64,
+    pub(super) at_once: u32,
+    pub(super) recursive: bool,
+    pub(super) phase: Phase,
     /// The view that `phase` is about.
-    pub view: View,
+    pub(super) view: View,
     /// The reason of a failure; empty in other phases.
-    pub reason: String,
+    pub(super) reason: String,
     /// The index of the last view that passed.
-    pub applied: Option<u64>,
+    pub(super) applied: Option<u64>,
     /// The revision at which it got the turn that it holds.
-    pub turn: Option<u64>,
+    pub(super) turn: Option<u64>,
     /// The instance of the host's daemon that holds the turn, if that is known. From cluster version 5 on.
-    pub holder: Option<u64>,
-    pub rank: Rank,
-    pub standing: HookStanding,
+    pub(super) holder: Option<u64>,
+    pub(super) rank: Rank,
+    pub(super) standing: HookStanding,
 }
 
 /// The newest state that has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Halt {
+pub(super) struct Halt {
     /// The revision at which it began.
-    pub revision: u64,
-    pub host: String,
-    pub view: View,
-    pub reason: String,
+    pub(super) revision: u64,
+    pub(super) host: String,
+    pub(super) view: View,
+    pub(super) reason: String,
     /// Whether no file was replaced, so that its host may try again.
-    pub is_harmless: bool,
+    pub(super) is_harmless: bool,
     /// The lowest later index at which a host has seen other values, or its own host has passed. The halt is kept for hosts that lag.
-    pub ended: Option<u64>,
-    pub detail: Option<HaltDetail>,
+    pub(super) ended: Option<u64>,
+    pub(super) detail: Option<HaltDetail>,
 }
 
 /// The hosts of a rollout, and its halt.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Rollout {
-    pub hosts: OrdMap<String, Registration>,
-    pub halt: Option<Halt>,
+pub(super) struct Rollout {
+    pub(super) hosts: OrdMap<String, Registration>,
+    pub(super) halt: Option<Halt>,
     /// The revision of the last request for a confirmation.
-    pub probe: u64,
+    pub(super) probe: u64,
     /// The digests of the files that have passed the hold, the newest first.
-    pub held: Vec<String>,
+    pub(super) held: Vec<String>,
 }
 
 impl Registration {
@@ -119,12 +118,6 @@ impl Halt {
 }
 
 impl Rollout {
-    /// Returns the number of turns: the smallest `at-once` of its hosts.
-    pub(super) fn at_once(&self) -> u32 {
-        let all = self.hosts.values().map(|host| host.at_once);
-        all.min().unwrap_or(1)
-    }
-
     /// Carries out a step below cluster version 5. If anything changes, the host's record gets `revision`. Returns why the host may not begin.
     pub(super) fn step(
         &mut self,
@@ -267,11 +260,10 @@ impl Rollout {
     }
 
     /// Returns the halt that keeps a host from a view.
-    pub fn find_halt(&self, host: &str, view: &View) -> Option<Obstacle> {
+    pub(super) fn find_halt(&self, host: &str, view: &View) -> Option<Obstacle> {
         let halt = self.halt.as_ref()?;
         (halt.covers(view) && !halt.exempts(host, view)).then(|| Obstacle::Halted {
             host: halt.host.clone(),
-            reason: halt.reason.clone(),
         })
     }
 
@@ -290,10 +282,7 @@ impl Rollout {
         let turns = (self.others(host)).fold(at_once, |least, (_, one)| least.min(one.at_once));
         let mut holders = self.others(host).filter(|(_, one)| one.turn.is_some());
         let (last, _) = holders.nth(usize::try_from(turns.saturating_sub(1)).ok()?)?;
-        Some(Obstacle::Busy {
-            host: last.clone(),
-            namesake: false,
-        })
+        Some(Obstacle::Busy { host: last.clone() })
     }
 
     /// Returns a host that goes before one of this rank.

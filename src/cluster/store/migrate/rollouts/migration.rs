@@ -7,26 +7,24 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
+use oxetcd_fleet::rollout::state::RecordTable;
+
+use super::messages::{Cause, Phase, View};
 use super::{Halt, QueueTicket, Rank, Records, Registration, Rollout};
-use crate::rollout::state::{RecordName, RecordTable};
-use crate::rollout::{Cause, Phase, View};
 
 impl Records {
     /// Returns the same turns, halts, drains and queue as records of cluster version 6.
-    pub fn migrate(&self) -> RecordTable {
-        if !self.is_used() {
-            return RecordTable::default();
-        }
-
+    pub(super) fn migrate(&self) -> RecordTable {
         let fleet = json!({"removed": self.removed, "drained": self.drained, "is_migrating": true});
-        let mut documents = vec![(RecordName::Fleet, fleet)];
+        let mut documents = vec![(json!(["fleet"]), fleet)];
         let mut hosts = BTreeSet::from_iter(self.absences.keys().chain(self.reboots.keys()));
         hosts.extend(self.drains.keys().map(|(host, _)| host));
 
         for (group, rollout) in &self.rollouts {
-            documents.push((RecordName::Rollout(group.clone()), convert_rollout(rollout)));
+            let name = json!(["rollout", group.api, group.key, group.hook]);
+            documents.push((name, convert_rollout(rollout)));
             for (host, registration) in &rollout.hosts {
-                let name = RecordName::Participant(group.clone(), host.clone());
+                let name = json!(["participant", group.api, group.key, group.hook, host]);
                 documents.push((name, convert_registration(registration)));
                 if !list_services_in_turn(registration).is_empty() {
                     hosts.insert(host);
@@ -34,13 +32,13 @@ impl Records {
             }
         }
         for host in hosts {
-            documents.push((RecordName::Host(host.clone()), self.convert_host(host)));
+            documents.push((json!(["host", host]), self.convert_host(host)));
         }
 
         let encoded = documents.into_iter().map(|(name, mut document)| {
             // Sort the fields, so that the bytes do not depend on the features of serde_json.
             document.sort_all_objects();
-            (name.encode(), document.to_string())
+            (name.to_string(), document.to_string())
         });
         RecordTable::load(self.revision, encoded)
     }

@@ -1,0 +1,38 @@
+//! The oldest release that works beside this one, and the remedy for a program that is older.
+
+/// The oldest supported release, as its major and minor number.
+const OLDEST: [u32; 2] = [0, 8];
+
+/// Returns whether `release`, such as `0.7.0`, is too old. Text that is no release is not.
+pub fn is_too_old(release: &str) -> bool {
+    let mut numbers = release.split('.').map(str::parse::<u32>);
+    match (numbers.next(), numbers.next()) {
+        (Some(Ok(major)), Some(Ok(minor))) => [major, minor] < OLDEST,
+        _ => false,
+    }
+}
+
+/// Describes a host that runs `release`, with the remedy, if that release is too old.
+pub fn describe_old_host(release: &str) -> Option<String> {
+    let [major, minor] = OLDEST;
+    is_too_old(release).then(|| {
+        format!(
+            "runs oxetcd {release}, but releases before {major}.{minor}.0 are not supported: install the current package there"
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_releases_before_0_8_are_too_old() {
+        for release in ["0.1.0", "0.7.0", "0.7.12"] {
+            assert!(is_too_old(release), "{release}");
+        }
+        for release in ["0.8.0", "0.10.0", "1.0.0", "", "1", "unknown"] {
+            assert!(!is_too_old(release), "{release}");
+        }
+    }
+}

@@ -15,7 +15,7 @@ use crate::coordinator::{
 impl Site {
     /// Returns a fleet in which `a` and `b` run the service, and `c` has only opted in.
     fn with_shop() -> Self {
-        let mut site = Self::new(6, "");
+        let mut site = Self::new("");
         site.hook_reports
             .sites
             .insert("live".to_owned(), place("a b"));
@@ -140,7 +140,7 @@ impl Site {
 
     /// Returns a fleet in which a change at the time 0 edits the service on `hosts`, and its balancer on `c`.
     fn with_edited_balancer(hosts: &str) -> Self {
-        let mut site = Self::new(6, "");
+        let mut site = Self::new("");
         let mut placement = place(hosts);
         placement
             .services

@@ -68,7 +68,7 @@ impl World {
                 machine.applied(TrialOutcome::Untouched("check".to_owned()), now);
             }
             Finished::Apply(value) if value % 10 == BREAKS || is_unlucky => {
-                if self.records.version() == 6 && self.proven.contains(&value) {
+                if self.proven.contains(&value) {
                     (host.is_faulty, host.has_lasting_fault) = (true, true);
                 }
                 machine.applied(TrialOutcome::Failed("verify".to_owned()), now);

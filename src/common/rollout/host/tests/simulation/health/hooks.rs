@@ -146,7 +146,7 @@ impl World {
         hook.starts_at = self.now + downtime;
     }
 
-    pub(super) fn answer_hook(&mut self, id: usize, request: u64, mut response: Response) {
+    pub(super) fn answer_hook(&mut self, id: usize, request: u64, response: Response) {
         let now = self.instant();
         let hook = &mut self.hooks[id];
         if hook.request != request || hook.response_deadline.take().is_none() {
@@ -398,7 +398,7 @@ impl World {
         }
     }
 
-    pub(super) fn send_step(&mut self, id: usize, mut request: Request) {
+    pub(super) fn send_step(&mut self, id: usize, request: Request) {
         let hook = &mut self.hooks[id];
         hook.request += 1;
         hook.response_deadline = Some(self.now + REQUEST_TIMEOUT);

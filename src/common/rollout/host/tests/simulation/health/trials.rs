@@ -16,7 +16,7 @@ pub(crate) fn to_failure(step: TurnStep, reason: &str) -> Fault {
 }
 
 impl World {
-    pub(super) fn begin_trial(&mut self, id: usize, mut trial: Box<Trial>) {
+    pub(super) fn begin_trial(&mut self, id: usize, trial: Box<Trial>) {
         self.count_trial(id, &trial);
         match trial.kind {
             TrialKind::Change | TrialKind::Checks => {

@@ -250,14 +250,14 @@ fn a_broken_host_stands_in_only_for_services_that_its_hook_has_left_up() {
 
 #[test]
 fn a_service_that_another_hook_keeps_down_excuses_only_a_failed_return() {
-    for (step, halts) in [("return", false), ("verify", true)] {
+    for (step, halts) in [(TurnStep::Return, false), (TurnStep::Health, true)] {
         let mut site = backends("a b c");
         assert_eq!(site.ask("a/cert", 2), "ok");
         site.report("a", Down);
         site.report("a", AnnouncerState::Withdrawn);
         site.report_failure("a/cert", 2, Phase::Failed);
 
-        site.facts.failed_step = step.to_owned();
+        site.facts.cause = Some(FailureCause::new(CauseKind::Other, step));
         site.fail("a", 2, Phase::RolledBack);
         assert_eq!(site.ask("b", 2), if halts { HALTED } else { "ok" });
     }

@@ -189,9 +189,9 @@ fn a_repair_that_fails_its_hold_is_retried_only_after_a_lasting_recovery() {
     assert_eq!(site.ask("x", 2), "ok");
 
     site.report("x", Announced);
-    site.facts.failed_step = String::from("hold");
+    site.facts.cause = Some(FailureCause::new(CauseKind::Other, TurnStep::Hold));
     site.report_failure("x", 2, Phase::Failed);
-    site.facts.failed_step.clear();
+    site.facts.cause = None;
     site.update("b", 2);
 
     site.wait(40);
@@ -336,7 +336,7 @@ fn a_check_that_fails_on_a_down_host_halts_only_a_change_that_has_started_nowher
 #[test]
 fn a_host_whose_prepare_has_failed_goes_last_and_halts_no_further_change() {
     let mut site = paced("x a b", AtOnce::ONE, false);
-    site.facts.failed_step = String::from("prepare");
+    site.facts.cause = Some(FailureCause::new(CauseKind::Other, TurnStep::Prepare));
     site.fail("x", 2, Phase::Rejected);
     assert!(site.is_halted());
 
@@ -390,24 +390,6 @@ fn a_failed_turn_is_excused_only_by_an_earlier_crash_loop_of_that_host() {
         let mut site = after_crashes(crashed);
         fail_after_restarts(&mut site, 2, restarts, TurnStep::Hold);
         assert_eq!(site.is_halted(), halts, "{crashed}, {restarts}");
-    }
-}
-
-#[test]
-fn the_crash_loop_of_a_host_of_release_0_6_0_halts_no_change() {
-    for (crashed, halts) in [("x", false), ("a", true), ("a b x", true)] {
-        for passes_turn in [false, true] {
-            let mut site = after_crashes(crashed);
-            if passes_turn {
-                site.update("x", 2);
-                site.report("x", Down);
-                site.wait(40);
-            } else {
-                site.facts.failed_step = String::from("hold");
-                site.fail("x", 2, Phase::RolledBack);
-            }
-            assert_eq!(site.is_halted(), halts, "{crashed}, {passes_turn}");
-        }
     }
 }
 

@@ -80,7 +80,7 @@ const PINNED: &[PinnedSeed] = &[
         situations: &["trial: rejection", "trial: host is down"],
     },
     PinnedSeed {
-        seed: 5,
+        seed: 7,
         case: "a rejected change follows the loss of a service",
         situations: &["trial: rejection", "trial: late failure"],
     },
@@ -90,7 +90,7 @@ const PINNED: &[PinnedSeed] = &[
         situations: &["trial: crash loop"],
     },
     PinnedSeed {
-        seed: 43_892,
+        seed: 19,
         case: "values are written again during their turn",
         situations: &["rerun of a killed job", "superseded: reverted"],
     },

@@ -61,7 +61,8 @@ case_migrated_site() { # optional
   says "$(print_failure 5 shop_run 'etcdctl site join --host h1 --timeout 5 ../oxetcd_new.deb')" 'etcd is not ready'
   daemon=$(print_property h1 etcd InvocationID)
   sleep 95
-  says "$(print_failure 3 host_run h1 systemctl status etcd)" 'activating \(start\)' 'Status: .*migrating.*waiting for h2, h3'
+  within 10 host_run h1 'systemctl status etcd | grep "Status: .*migrating.*waiting for h2, h3"'
+  has_state h1 etcd activating
   is "$daemon" print_property h1 etcd InvocationID
 
   shop_guide changelog/site

@@ -96,7 +96,11 @@ pub async fn complete(administration: &Administration, has_copy: bool) {
 
 /// Logs what the migration does or waits for, and shows it in `systemctl status`.
 fn report(state: &str) {
-    let line = format!("migrating to cluster version {TARGET}: {state}");
+    let line = describe(state);
     info!("{line}");
     systemd::status(&line);
+}
+
+fn describe(state: &str) -> String {
+    format!("migrating to cluster version {TARGET}: {state}")
 }

@@ -13,8 +13,9 @@ use oxetcd_base::cluster::quorum::majority;
 use oxetcd_base::util::backoff::Backoff;
 use oxetcd_replication::transport::DialError;
 use oxetcd_system::host::log_limit::RepeatFilter;
+use oxetcd_system::host::systemd;
 
-use super::{TARGET, report};
+use super::{TARGET, describe, report};
 use crate::membership::Administration;
 use crate::membership::version::probe;
 
@@ -58,6 +59,9 @@ pub(super) async fn run(administration: &Administration, has_copy: bool) {
             let state = obstacle.to_string();
             if reported.is_new(&state) {
                 report(&state);
+            } else {
+                // Show it again, because any other log line replaces the status of a starting service.
+                systemd::status(&describe(&state));
             }
             sleep(backoff.next_delay()).await;
         }

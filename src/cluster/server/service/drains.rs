@@ -70,7 +70,7 @@ impl Service {
         };
         let Some(queue) = reboot_queue else {
             let is_trusted = to_trust(&store, caller).is_trusted();
-            return self.drain(host, command, mode, is_trusted).await;
+            return self.drain(reports, host, command, mode, is_trusted).await;
         };
 
         let change = Change::Reboot(RebootRequest {
@@ -91,6 +91,7 @@ impl Service {
     /// when another host asks for its turn in a rollout.
     pub(crate) async fn drain(
         &self,
+        reports: &Reports,
         host: String,
         command: DrainCommand,
         mode: DrainMode,
@@ -103,7 +104,7 @@ impl Service {
         let begins_drain = command.cause == Cause::Operator && command.reason.is_some();
         if mode == DrainMode::Wait
             && begins_drain
-            && let Some(reports) = reports
+            && is_trusted
             && let Some(delay) = PrimaryFacts::find_detection_time(&reports.list_services(&host).0)
         {
             sleep(delay.min(WAIT_MAX)).await;

@@ -268,7 +268,10 @@ async fn respond(
             let command: DrainCommand = parse(request).await?;
             let mode = parse_drain_mode(request.uri().query())?;
             let (cause, is_drained) = (command.cause, command.reason.is_some());
-            let response = service.drain(host.to_owned(), command, mode, true).await?;
+            let reports = &api.administration.reports;
+            let response = service
+                .drain(reports, host.to_owned(), command, mode, true)
+                .await?;
             if response.verdict == Verdict::Accepted {
                 info!(host, ?cause, is_drained, "drain changed");
             }

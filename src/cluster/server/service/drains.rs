@@ -70,7 +70,8 @@ impl Service {
         };
         let Some(queue) = reboot_queue else {
             let is_trusted = to_trust(&store, caller).is_trusted();
-            return self.drain(reports, host, command, mode, is_trusted).await;
+            await_primary_check(reports, &host, &command, mode).await;
+            return self.drain(host, command, mode, is_trusted).await;
         };
 
         let change = Change::Reboot(RebootRequest {
@@ -91,25 +92,12 @@ impl Service {
     /// when another host asks for its turn in a rollout.
     pub(crate) async fn drain(
         &self,
-        reports: &Reports,
         host: String,
         command: DrainCommand,
         mode: DrainMode,
         is_trusted: bool,
     ) -> Result<Response, RecordError> {
         let started = Instant::now();
-
-        // The report of a host shows a switchover only after its next check. A caller that does not let
-        // the member wait must allow for that itself.
-        let begins_drain = command.cause == Cause::Operator && command.reason.is_some();
-        if mode == DrainMode::Wait
-            && begins_drain
-            && is_trusted
-            && let Some(delay) = PrimaryFacts::find_detection_time(&reports.list_services(&host).0)
-        {
-            sleep(delay.min(WAIT_MAX)).await;
-        }
-
         loop {
             let response = self.try_drain(&host, &command, mode, is_trusted).await?;
             let Verdict::Wait(obstacle) = &response.verdict else {
@@ -171,5 +159,23 @@ impl Service {
             services: is_trusted.then(Vec::new),
         };
         self.change_records(&change).await
+    }
+}
+
+/// Waits before an operator's drain until the report of `host` would show a switchover that has just happened.
+///
+/// A caller that does not let the member wait must allow for that delay itself.
+pub(crate) async fn await_primary_check(
+    reports: &Reports,
+    host: &str,
+    command: &DrainCommand,
+    mode: DrainMode,
+) {
+    let begins_drain = command.cause == Cause::Operator && command.reason.is_some();
+    if mode == DrainMode::Wait
+        && begins_drain
+        && let Some(delay) = PrimaryFacts::find_detection_time(&reports.list_services(host).0)
+    {
+        sleep(delay.min(WAIT_MAX)).await;
     }
 }

@@ -21,7 +21,7 @@ use crate::http::auth::own_host;
 use crate::http::http1::body::{self, Body};
 use crate::http::reply::{self, Reply};
 use crate::http::{ApiState, Source};
-use crate::service::drains::DrainMode;
+use crate::service::drains::{DrainMode, await_primary_check};
 use crate::service::names::OwnHost;
 use crate::service::records::RecordError;
 
@@ -268,10 +268,8 @@ async fn respond(
             let command: DrainCommand = parse(request).await?;
             let mode = parse_drain_mode(request.uri().query())?;
             let (cause, is_drained) = (command.cause, command.reason.is_some());
-            let reports = &api.administration.reports;
-            let response = service
-                .drain(reports, host.to_owned(), command, mode, true)
-                .await?;
+            await_primary_check(reports, host, &command, mode).await;
+            let response = service.drain(host.to_owned(), command, mode, true).await?;
             if response.verdict == Verdict::Accepted {
                 info!(host, ?cause, is_drained, "drain changed");
             }

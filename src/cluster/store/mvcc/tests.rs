@@ -9,7 +9,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 
 use oxetcd_base::access::{Change, Permissions, Principal};
-use oxetcd_base::cluster::{Member, PublicKey};
+use oxetcd_base::cluster::{ClusterVersion, Member, PublicKey};
 
 use oxetcd_base::access::ranges::{KeyRange, Permission};
 

@@ -1,55 +1,18 @@
-//! `etcdctl`: one file or folder per command.
+//! `etcdctl`: one folder per subject, and in it one file or folder per command. The README lists the folders.
 //!
 //! `GROUPS` is the table of commands; help, man pages and completions come from it too. The arguments are
 //! normalized by `oxetcd_system::config::argv` and parsed by clap, and the flags of every command are read into
 //! `GlobalOptions`. A command talks to the cluster in a `session`, and returns an [`Exit`] if it failed.
-//!
-//! `review` checks a change before it is written.
 
-mod aliases;
-mod announce;
-mod api_fallback;
-mod args;
-mod backup;
-mod bench;
 mod change;
-mod client_config;
 mod cluster;
-mod console;
-mod dash;
-mod demo;
-mod drain;
-mod exit_code;
-mod failures;
-mod flag_name;
-mod fleet;
-mod global;
-mod health;
-mod history;
+mod frame;
 mod hook;
 mod host;
 mod keys;
-mod lock;
 mod manual;
-mod members;
-mod mode;
-mod notation;
-mod number;
-mod output_file;
-mod policy;
-mod private_directory;
-mod reboot;
-mod review;
-mod rollout;
-mod secret_write;
-mod security;
-mod session;
 mod site;
-mod site_history;
-mod site_names;
-mod steps;
-mod terminal;
-mod v3;
+mod wait;
 
 #[cfg(test)]
 mod tests;
@@ -61,16 +24,17 @@ use std::process::ExitCode;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgMatches, Command};
 
-pub(crate) use client_config::PORT;
-pub(crate) use exit_code::Exit;
-pub(crate) use global::GlobalOptions;
-pub(crate) use terminal::output::Output;
+pub(crate) use frame::client_config::PORT;
+pub(crate) use frame::exit_code::Exit;
+pub(crate) use frame::global::GlobalOptions;
+pub(crate) use frame::terminal::output::Output;
 
-use mode::Mode;
+use frame::mode::Mode;
+use frame::policy::{self, ChoosePolicy};
+use frame::{aliases, api_fallback, args, dash, flag_name, global, terminal};
+use keys::v3::{self, etcd};
 use oxetcd_system::config::{API_VERSION, argv, help, summary};
 use oxetcd_system::host::{client_name, stderr};
-use policy::ChoosePolicy;
-use v3::etcd;
 
 /// An `etcdctl` command: its clap definition, the function that runs it, and its retry and timeout policy.
 struct Verb {
@@ -108,18 +72,18 @@ const GROUPS: &[Group] = &[
     Group {
         heading: "v2 keys",
         verbs: &[
-            verb("ls", keys::ls::command, keys::ls::run, policy::request),
-            verb("get", keys::get::command, keys::get::run, policy::request),
-            verb("set", keys::set::command, keys::set::run, policy::request),
-            verb("mk", keys::mk::command, keys::mk::run, policy::request),
-            verb("update", keys::update::command, keys::update::run, policy::request),
-            verb("rm", keys::rm::command, keys::rm::run, policy::request),
-            verb("mkdir", keys::mkdir::command, keys::mkdir::run, policy::request),
-            verb("setdir", keys::setdir::command, keys::setdir::run, policy::request),
-            verb("updatedir", keys::updatedir::command, keys::updatedir::run, policy::request),
-            verb("rmdir", keys::rmdir::command, keys::rmdir::run, policy::request),
-            verb("txn", keys::txn::command, keys::txn::run, policy::request),
-            verb("watch", keys::watch::command, keys::watch::run, policy::watch),
+            verb("ls", keys::v2::ls::command, keys::v2::ls::run, policy::request),
+            verb("get", keys::v2::get::command, keys::v2::get::run, policy::request),
+            verb("set", keys::v2::set::command, keys::v2::set::run, policy::request),
+            verb("mk", keys::v2::mk::command, keys::v2::mk::run, policy::request),
+            verb("update", keys::v2::update::command, keys::v2::update::run, policy::request),
+            verb("rm", keys::v2::rm::command, keys::v2::rm::run, policy::request),
+            verb("mkdir", keys::v2::mkdir::command, keys::v2::mkdir::run, policy::request),
+            verb("setdir", keys::v2::setdir::command, keys::v2::setdir::run, policy::request),
+            verb("updatedir", keys::v2::updatedir::command, keys::v2::updatedir::run, policy::request),
+            verb("rmdir", keys::v2::rmdir::command, keys::v2::rmdir::run, policy::request),
+            verb("txn", keys::v2::txn::command, keys::v2::txn::run, policy::request),
+            verb("watch", keys::v2::watch::command, keys::v2::watch::run, policy::watch),
         ],
     },
     Group {
@@ -130,8 +94,8 @@ const GROUPS: &[Group] = &[
         heading: "Hooks",
         verbs: &[
             verb("hook", hook::command, hook::run, policy::hook),
-            verb("rollout", rollout::command, rollout::run, policy::patient),
-            verb("restart", rollout::restart::command, rollout::restart::run, policy::patient),
+            verb("rollout", change::rollout::command, change::rollout::run, policy::patient),
+            verb("restart", change::rollout::restart::command, change::rollout::restart::run, policy::patient),
             verb("exec-watch", hook::exec_watch::command, hook::exec_watch::run, policy::long_lived),
         ],
     },
@@ -145,33 +109,33 @@ const GROUPS: &[Group] = &[
             verb("diff", change::diff::command, change::diff::run, policy::request),
             verb("apply", site::apply::command, site::apply::run, policy::patient),
             verb("undo", change::undo::command, change::undo::run, policy::patient),
-            verb("history", history::command, history::run, policy::request),
+            verb("history", change::history::command, change::history::run, policy::request),
         ],
     },
     Group {
         heading: "Services and locks",
         verbs: &[
-            verb("announce", announce::command, announce::run, policy::announce),
-            verb("with-lock", lock::command, lock::run, policy::lock),
-            verb("lock", lock::old_command, lock::run, policy::lock),
+            verb("announce", host::announce::command, host::announce::run, policy::announce),
+            verb("with-lock", host::lock::command, host::lock::run, policy::lock),
+            verb("lock", host::lock::old_command, host::lock::run, policy::lock),
         ],
     },
     Group {
         heading: "Hosts",
         verbs: &[
             verb("host", host::command, host::run, policy::host),
-            verb("reboot", reboot::command, reboot::run, policy::reboot),
+            verb("reboot", host::reboot::command, host::reboot::run, policy::reboot),
         ],
     },
     Group {
         heading: "Monitoring",
         verbs: &[
-            verb("status", health::status::command, health::status::run, policy::status),
-            verb("console", console::command, console::run, policy::console),
-            verb("doctor", health::doctor::command, health::doctor::run, policy::request),
-            verb("cluster-health", health::cluster_health::command, health::cluster_health::run, policy::request),
+            verb("status", site::status::command, site::status::run, policy::status),
+            verb("console", cluster::console::command, cluster::console::run, policy::console),
+            verb("doctor", cluster::health::doctor::command, cluster::health::doctor::run, policy::request),
+            verb("cluster-health", cluster::health::cluster_health::command, cluster::health::cluster_health::run, policy::request),
             verb("alarm", cluster::alarm::command, cluster::alarm::run, policy::request),
-            verb("debug", health::debug::command, health::debug::run, policy::request),
+            verb("debug", cluster::health::debug::command, cluster::health::debug::run, policy::request),
         ],
     },
     Group {
@@ -187,27 +151,27 @@ const GROUPS: &[Group] = &[
     Group {
         heading: "Backups",
         verbs: &[
-            verb("snapshot", backup::snapshot::command, backup::snapshot::run, policy::snapshot),
-            verb("export", backup::export::command, backup::export::run, policy::request),
-            verb("import", backup::import::command, backup::import::run, policy::request),
+            verb("snapshot", cluster::backup::snapshot::command, cluster::backup::snapshot::run, policy::snapshot),
+            verb("export", cluster::backup::export::command, cluster::backup::export::run, policy::request),
+            verb("import", cluster::backup::import::command, cluster::backup::import::run, policy::request),
         ],
     },
     Group {
         heading: "Security",
         verbs: &[
-            verb("tls", security::tls::command, security::tls::run, policy::offline),
-            verb("secret", security::secret::command, security::secret::run, policy::offline),
-            verb("token", security::token::command, security::token::run, policy::request),
-            verb("auth", security::auth::command, security::auth::run, policy::request),
-            verb("user", security::user::command, security::user::run, policy::request),
-            verb("role", security::role::command, security::role::run, policy::request),
+            verb("tls", cluster::security::tls::command, cluster::security::tls::run, policy::offline),
+            verb("secret", cluster::security::secret::command, cluster::security::secret::run, policy::offline),
+            verb("token", cluster::security::token::command, cluster::security::token::run, policy::request),
+            verb("auth", cluster::security::auth::command, cluster::security::auth::run, policy::request),
+            verb("user", cluster::security::user::command, cluster::security::user::run, policy::request),
+            verb("role", cluster::security::role::command, cluster::security::role::run, policy::request),
         ],
     },
     Group {
         heading: "Tools",
         verbs: &[
-            verb(demo::NAME, demo::command, demo::run, policy::offline),
-            verb("bench", bench::command, bench::measure, policy::bench),
+            verb(cluster::demo::NAME, cluster::demo::command, cluster::demo::run, policy::offline),
+            verb("bench", keys::bench::command, keys::bench::measure, policy::bench),
             verb("completion", manual::completion::command, manual::completion::run, policy::offline),
             verb("man", manual::man::command, manual::man::run, policy::offline),
         ],
@@ -222,9 +186,9 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let program = arguments.first().map(std::path::Path::new);
     let result = if program.is_some_and(|path| path.ends_with(v3::etcdutl::NAME)) {
         v3::etcdutl::run(&arguments)
-    } else if matches!(&arguments[..], [_, verb] if verb == demo::NAME) {
+    } else if matches!(&arguments[..], [_, verb] if verb == cluster::demo::NAME) {
         // Read none of the user's settings, so that an invalid one cannot stop the demo.
-        demo::start()
+        cluster::demo::start()
     } else if let Some(words) = manual::completion::find_query(&arguments) {
         manual::completion::answer_query(words)
     } else {

@@ -159,7 +159,7 @@ fn the_definitions_are_valid() {
     assert!(
         names
             .iter()
-            .all(|name| aliases::find_tip(Mode::Own, name).is_none())
+            .all(|name| crate::frame::aliases::find_tip(Mode::Own, name).is_none())
     );
 }
 

@@ -13,17 +13,20 @@ use oxetcd_fleet::history::{AppliedChange, ApplyRequest, PlannedChange};
 use super::ChangeFlags;
 use super::check::{CheckedChange, check_change};
 use super::file::{KeysFileFlags, LoadedKeys};
-use super::interruption::explain_interruptions;
 use super::own_host::refuse_unseen_hook;
 use super::queue::QueueWait;
-use super::report::ChangeReport;
-use super::wait::{ChangeWait, find_hooks};
 use super::write::PendingWrite;
-use crate::rollout::explain::RESPONSE_TIMEOUT;
-use crate::rollout::{AppliedFile, AwaitedHooks, name_input, print_progress};
-use crate::session::{self, Session};
-use crate::terminal::diff::to_safe_line;
-use crate::{Exit, GlobalOptions, args};
+use crate::frame::args;
+use crate::frame::session::{self, Session};
+use crate::frame::terminal::diff::to_safe_line;
+use crate::wait::applied_file::{AppliedFile, name_input};
+use crate::wait::change::interruption::explain_interruptions;
+use crate::wait::change::report::ChangeReport;
+use crate::wait::change::{ChangeWait, find_hooks};
+use crate::wait::explain::RESPONSE_TIMEOUT;
+use crate::wait::follow::AwaitedHooks;
+use crate::wait::progress::print_progress;
+use crate::{Exit, GlobalOptions};
 
 const FILE_HELP: &str = "\
 Examples:
@@ -68,17 +71,17 @@ struct ApplyFlags {
 #[derive(Args)]
 pub(super) struct JobFlags {
     #[command(flatten)]
-    pub(super) change: ChangeFlags,
+    pub(crate) change: ChangeFlags,
     #[arg(
         long,
         help = "Have the change undone if it is the only suspect of a failure. Waits first for open changes of the same hooks. Implies --wait."
     )]
-    pub(super) undo_on_failure: bool,
+    pub(crate) undo_on_failure: bool,
     #[arg(
         long,
         help = "Do not wait for open changes, as for a repair. An automatic undo may then be impossible."
     )]
-    pub(super) now: bool,
+    pub(crate) now: bool,
 }
 
 /// A change that was written, with what the job had found out before the write.

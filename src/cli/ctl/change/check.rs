@@ -11,12 +11,12 @@ use oxetcd_system::host::stderr;
 
 use super::file::LoadedKeys;
 use super::hook_keys::report_hooks;
-use super::report::ChangeReport;
+use super::review::{Finding, Proposal, Severity, fetch_reported, review};
 use super::unused_hooks::UnusedHooks;
 use crate::Exit;
-use crate::review::{Finding, Proposal, Severity, fetch_reported, review};
-use crate::session::Session;
-use crate::terminal::diff::to_safe_line;
+use crate::frame::session::Session;
+use crate::frame::terminal::diff::to_safe_line;
+use crate::wait::change::report::ChangeReport;
 
 /// The maximum wait for the warnings of hooks that have just started.
 const WARNINGS_TIMEOUT: Duration = Duration::from_secs(3);
@@ -29,12 +29,12 @@ pub(super) struct CheckedChange {
     /// The keys from which the new and the edited hooks render files.
     pub(super) watched: Vec<String>,
     pub(super) unused: UnusedHooks,
-    pub(super) warnings: ShownWarnings,
+    pub(crate) warnings: ShownWarnings,
 }
 
 /// The texts of the findings so far, kept to avoid repeating them.
 #[derive(Default)]
-pub(super) struct ShownWarnings {
+pub(crate) struct ShownWarnings {
     texts: BTreeSet<String>,
     /// Whether the change edits hooks, whose warnings may arrive after its result.
     has_hook_changes: bool,

@@ -6,9 +6,11 @@ use clap::{ArgMatches, Command, CommandFactory, Parser, ValueHint};
 
 use super::check::check_change;
 use super::file::{KeysFileFlags, list_new_values};
-use super::report::ChangeReport;
-use crate::hook::{DIRECTORY, render_changes};
-use crate::{Exit, GlobalOptions, args, session};
+use super::hook_changes::render_changes;
+use crate::frame::hook_directories::DIRECTORY;
+use crate::frame::{args, session};
+use crate::wait::change::report::ChangeReport;
+use crate::{Exit, GlobalOptions};
 
 #[derive(Parser)]
 #[command(

@@ -17,11 +17,11 @@ use oxetcd_site::find_site_file;
 use oxetcd_site::keys_file::KeysFile;
 use oxetcd_system::host::stderr;
 
-use super::report::ChangeReport;
-use crate::mode::Mode;
-use crate::rollout::explain::to_line;
-use crate::session::Session;
-use crate::terminal::diff::{DiffValues, format_key_diff, to_safe_line};
+use crate::frame::mode::Mode;
+use crate::frame::session::Session;
+use crate::frame::terminal::diff::{DiffValues, format_key_diff, to_safe_line};
+use crate::wait::change::report::ChangeReport;
+use crate::wait::explain::to_line;
 use crate::{Exit, GlobalOptions};
 
 #[derive(Args)]
@@ -40,7 +40,7 @@ pub(super) struct KeysFileFlags {
 pub(super) struct LoadedKeys<'a> {
     /// The origin of the keys, unless the command line has given a single key.
     source: Option<SourceFile<'a>>,
-    pub(super) wanted: WantedKeys,
+    pub(crate) wanted: WantedKeys,
     /// Whether the user lets the file remove keys from prefixes that it does not own yet.
     pub(super) takes_over: bool,
 }
@@ -186,7 +186,7 @@ impl LoadedKeys<'_> {
     }
 
     /// Converts an error to an [`Exit`]. If the cluster refused the change, adds the file name and the offending key's line.
-    pub(super) fn explain(&self, error: HistoryError) -> Exit {
+    pub(crate) fn explain(&self, error: HistoryError) -> Exit {
         let Some(SourceFile { flags, file }) = &self.source else {
             return explain_for_single_key(error);
         };

@@ -7,10 +7,10 @@ use serde_json::{Value, json};
 use oxetcd_base::util::plural::join_names;
 use oxetcd_fleet::hook_keys::GroupHost;
 
-use super::report::ChangeReport;
+use super::review::HookChange;
 use crate::Exit;
-use crate::review::HookChange;
-use crate::rollout::explain::to_line;
+use crate::wait::change::report::ChangeReport;
+use crate::wait::explain::to_line;
 
 /// Lists the hosts of each valid hook in `report`.
 pub(super) fn report_hooks(

@@ -1,39 +1,36 @@
-//! The commands `apply`, `diff` and `undo`, which make, preview and revert configuration changes, and
-//! the flags with which `set` and `put` apply a single key.
+//! Commands that change the configuration: `apply`, `diff` and `undo` make, preview and revert a change, `history` lists
+//! the changes, and `rollout` steers them over the hosts.
+//!
+//! `review` checks a change before it is written. `single_key` has the flags with which `set` and `put` apply one key.
 
 pub(super) mod apply;
 mod check;
 pub(super) mod diff;
 mod file;
+pub(super) mod history;
+mod hook_changes;
 mod hook_keys;
-mod instances;
-mod interruption;
-mod leftovers;
 mod own_host;
 mod queue;
-mod report;
 mod revert;
-mod running_units;
+pub(super) mod review;
+pub(super) mod rollout;
 pub(super) mod single_key;
+mod site_history;
 mod site_undo;
 pub(super) mod undo;
 mod unused_hooks;
-mod verb;
-mod wait;
 mod write;
 
 use std::time::Duration;
 
 use clap::Args;
 
-pub(super) use self::instances::{Bystanders, report_doubts};
-pub(super) use self::interruption::explain_interruptions;
 pub(super) use self::queue::QueueWait;
-pub(super) use self::report::ChangeReport;
 pub(super) use self::revert::list_reverted;
-pub(super) use self::wait::ChangeWait;
 pub(super) use self::write::PendingWrite;
-use super::{GlobalOptions, global};
+use super::GlobalOptions;
+use crate::frame::global;
 
 // The flags shared by `apply` and `undo`. This is not a doc comment, because clap would show that as help text.
 #[derive(Args)]

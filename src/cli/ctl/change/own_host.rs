@@ -9,8 +9,8 @@ use oxetcd_agent::hook::status::{self, HookStatus};
 use oxetcd_base::api::Api;
 
 use crate::Exit;
-use crate::hook::STATE_DIRECTORY;
-use crate::session::Session;
+use crate::frame::hook_directories::STATE_DIRECTORY;
+use crate::frame::session::Session;
 
 /// Fails if a state hook of this host watches one of `roots`, and cannot report to the cluster.
 pub(super) async fn refuse_unseen_hook(

@@ -12,13 +12,15 @@ use oxetcd_base::api::Api;
 use oxetcd_fleet::history::{PlannedChange, WantedKeys};
 use oxetcd_fleet::rollout::{ChangeQueue, ChangeQueueQuery, OpenChange, OpenState, QueuedJob};
 
-use super::report::ChangeReport;
 use super::revert::list_reverted;
-use super::verb::Verb;
 use crate::Exit;
-use crate::rollout::explain::RESPONSE_TIMEOUT;
-use crate::rollout::{POLL_INTERVAL, WaitDeadline, print_progress, print_warning};
-use crate::session::Session;
+use crate::frame::session::Session;
+use crate::wait::change::report::ChangeReport;
+use crate::wait::change::verb::Verb;
+use crate::wait::deadline::WaitDeadline;
+use crate::wait::explain::RESPONSE_TIMEOUT;
+use crate::wait::follow::POLL_INTERVAL;
+use crate::wait::progress::{print_progress, print_warning};
 
 /// The grace period before a job overtakes a stuck change. The restart of a hook service or a
 /// follower's retry also makes a change look stuck for a moment.
@@ -87,7 +89,7 @@ impl QueueWait {
 
     /// Waits until no open change blocks the job. If none did, returns the queue, and the job may
     /// write. Returns `None` after a wait, because the job must then compare its file again.
-    pub(super) async fn wait(
+    pub(crate) async fn wait(
         &mut self,
         session: &Session,
         wanted: &WantedKeys,
@@ -189,7 +191,7 @@ impl QueueWait {
 
     /// Reports the changes that the job has waited for, and warns of those in `passed`, the queue
     /// at the time of its write.
-    pub(super) fn report(
+    pub(crate) fn report(
         &self,
         session: &Session,
         passed: &ChangeQueue,

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use oxetcd_fleet::history::{ByteString, HistoryEntry, HistoryQuery, KeyDiff};
 use oxetcd_fleet::rollout::{ChangeOutcome, OpenChange, OpenState, Supersession};
 
-use crate::session::Session;
+use crate::frame::session::Session;
 
 /// The number of restored keys whose earlier change is examined. Each takes a request.
 const EXAMINED_KEYS_MAX: usize = 16;

@@ -8,7 +8,8 @@ use oxetcd_fleet::history::WantedKeys;
 use super::ChangeFlags;
 use super::apply::{JobFlags, run_job};
 use super::file::LoadedKeys;
-use crate::{Exit, GlobalOptions, args};
+use crate::frame::args;
+use crate::{Exit, GlobalOptions};
 
 const WAIT: &str = "wait";
 const UNDO_ON_FAILURE: &str = "undo-on-failure";

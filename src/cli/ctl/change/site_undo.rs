@@ -7,9 +7,9 @@ use oxetcd_base::util::plural::join_names;
 use oxetcd_fleet::history::{ByteString, HistoryEntry};
 use oxetcd_fleet::site::Assignments;
 
+use super::site_history::add_public_values;
 use crate::Exit;
-use crate::session::Session;
-use crate::site_history::add_public_values;
+use crate::frame::session::Session;
 
 /// Fails if the undo of `change` would retire a service on all its hosts.
 ///

@@ -11,16 +11,18 @@ use oxetcd_fleet::masking::Secrets;
 use oxetcd_site::keys_file::list_parents;
 
 use super::ChangeFlags;
-use super::instances::Bystanders;
-use super::report::ChangeReport;
 use super::site_undo::refuse_retirement;
-use super::verb::Verb;
-use super::wait::{ChangeWait, find_hooks};
-use crate::rollout::{AwaitedHooks, WaitDeadline};
-use crate::session::{self, Session};
-use crate::site_names::{find_site, name_keys_in_error};
-use crate::steps::show_output_option;
-use crate::{Exit, GlobalOptions, args};
+use crate::frame::args;
+use crate::frame::session::{self, Session};
+use crate::frame::site_names::{find_site, name_keys_in_error};
+use crate::wait::change::instances::Bystanders;
+use crate::wait::change::report::ChangeReport;
+use crate::wait::change::verb::Verb;
+use crate::wait::change::{ChangeWait, find_hooks};
+use crate::wait::deadline::WaitDeadline;
+use crate::wait::follow::AwaitedHooks;
+use crate::wait::steps::show_output_option;
+use crate::{Exit, GlobalOptions};
 
 /// The maximum number of keys that `undo --wait` lists individually when it looks up the affected
 /// hooks.

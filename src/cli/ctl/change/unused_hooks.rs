@@ -15,10 +15,10 @@ use oxetcd_fleet::rollout::ProgressQuery;
 use oxetcd_hookfile::schema::key_hook::parse_key_hook;
 use oxetcd_template::watched::tree::is_within;
 
-use super::report::ChangeReport;
 use crate::Exit;
-use crate::rollout::explain::to_line;
-use crate::session::Session;
+use crate::frame::session::Session;
+use crate::wait::change::report::ChangeReport;
+use crate::wait::explain::to_line;
 
 /// The usual parent of the prefixes from which hosts take hooks.
 const HOOKS_DIRECTORY: &str = "/hooks";
@@ -41,7 +41,7 @@ pub(super) struct UnusedHooks {
 
 impl UnusedHooks {
     /// Finds the unused hooks of a keys file, and adds a warning about them to `report`.
-    pub(super) async fn find(
+    pub(crate) async fn find(
         session: &Session,
         wanted: &WantedKeys,
         plan: &PlannedChange,
@@ -93,7 +93,7 @@ impl UnusedHooks {
         Ok(unused)
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.keys.is_empty()
     }
 

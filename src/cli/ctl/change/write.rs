@@ -3,12 +3,12 @@
 use oxetcd_client::HistoryError;
 use oxetcd_fleet::history::{AppliedChange, ApplyRequest, ChangeRefusal, PlannedChange};
 
-use super::interruption::{PendingWork, set_pending};
 use super::queue::QueueWait;
-use super::report::ChangeReport;
 use crate::Exit;
-use crate::session::Session;
-use crate::steps::StepDisplay;
+use crate::frame::session::Session;
+use crate::wait::change::interruption::{PendingWork, set_pending};
+use crate::wait::change::report::ChangeReport;
+use crate::wait::steps::StepDisplay;
 
 /// The maximum number of times that a guarded job tries again because another write came first.
 const CONFLICTS_MAX: usize = 100;

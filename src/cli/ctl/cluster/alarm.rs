@@ -4,8 +4,9 @@ use clap::{ArgMatches, Command};
 use hyper::Method;
 use serde::Deserialize;
 
-use crate::terminal::output;
-use crate::{Exit, GlobalOptions, Output, session};
+use crate::frame::session;
+use crate::frame::terminal::output;
+use crate::{Exit, GlobalOptions, Output};
 
 /// The endpoint of the alarms.
 const PAGE: &str = "/v2/alarms";

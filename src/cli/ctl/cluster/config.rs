@@ -8,10 +8,12 @@ use serde_json::{Map, Number, Value};
 use oxetcd_client::Request;
 use oxetcd_lifecycle::membership::api::PeerPage;
 
-use crate::health::survey;
-use crate::session::{self, Session};
-use crate::terminal::{output, table};
-use crate::{Exit, GlobalOptions, Output, args, global, members};
+use super::health::survey;
+use super::members;
+use crate::frame::session::{self, Session};
+use crate::frame::terminal::{output, table};
+use crate::frame::{args, global};
+use crate::{Exit, GlobalOptions, Output};
 
 /// The settings, with their meaning.
 const SETTINGS: [(&str, &str); 3] = [

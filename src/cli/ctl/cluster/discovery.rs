@@ -7,7 +7,8 @@ use oxetcd_base::cluster::Address;
 use oxetcd_client::Request;
 use oxetcd_system::net::ProxyRule;
 
-use crate::{Exit, GlobalOptions, args, session};
+use crate::frame::{args, session};
+use crate::{Exit, GlobalOptions};
 
 /// The command line.
 pub(crate) fn command() -> Command {

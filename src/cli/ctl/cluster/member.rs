@@ -10,11 +10,12 @@ use oxetcd_client::{Answer, Request};
 use oxetcd_lifecycle::membership::api::PeerPage;
 use oxetcd_system::host::stderr;
 
-use crate::health::survey::{self, Answered, Survey};
-use crate::members::{self, Member, MemberList};
-use crate::session::{self, Session};
-use crate::terminal::table;
-use crate::{Exit, GlobalOptions, args};
+use super::health::survey::{self, Answered, Survey};
+use super::members::{self, Member, MemberList};
+use crate::frame::args;
+use crate::frame::session::{self, Session};
+use crate::frame::terminal::table;
+use crate::{Exit, GlobalOptions};
 
 /// The command line.
 pub(crate) fn command() -> Command {

@@ -4,8 +4,9 @@ use clap::{ArgMatches, Command};
 use hyper::Method;
 use serde::Deserialize;
 
-use crate::terminal::output;
-use crate::{Exit, GlobalOptions, Output, session};
+use crate::frame::session;
+use crate::frame::terminal::output;
+use crate::{Exit, GlobalOptions, Output};
 
 const ENDPOINT: &str = "/v2/cluster-version";
 

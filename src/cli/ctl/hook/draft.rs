@@ -7,8 +7,8 @@ use nix::unistd::geteuid;
 use oxetcd_agent::hook::HookPlan;
 use oxetcd_hookfile::schema::directory::{HookDirectory, check_private_file, read_draft};
 
-use super::hook_service::print_line;
 use crate::Exit;
+use crate::frame::terminal::log::print_line;
 
 /// Returns whether an argument is a path, rather than the name of a hook in `directory`.
 pub(super) fn is_path(argument: &str, directory: &Path) -> bool {
@@ -22,7 +22,7 @@ pub(super) fn is_path(argument: &str, directory: &Path) -> bool {
 
 /// Opens a hook file, or a directory of them. For a file, an obstacle that only this place or this
 /// user has is a warning.
-pub(super) fn open(path: &Path) -> Result<HookDirectory, Exit> {
+pub(crate) fn open(path: &Path) -> Result<HookDirectory, Exit> {
     if path.is_dir() {
         HookDirectory::warn_of_misnamed(path, print_line);
         return HookDirectory::open(path).map_err(|error| Exit::plain(1, error.to_string()));

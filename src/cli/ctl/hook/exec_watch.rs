@@ -11,9 +11,11 @@ use oxetcd_base::api::Api;
 use oxetcd_base::util::duration::Unit;
 use oxetcd_template::watched::subject::Subject;
 
-use super::hook_service::{ConnectRetry, print_line, serve, to_exit};
+use super::service::{ConnectRetry, serve, to_exit};
 use super::{api_option, read_api};
-use crate::{Exit, GlobalOptions, args, global, number};
+use crate::frame::terminal::log::print_line;
+use crate::frame::{args, global, number};
+use crate::{Exit, GlobalOptions};
 
 /// The flags that `exec-watch` did not have in etcdctl 0.4.
 const NEWER: [&str; 10] = [

@@ -9,8 +9,9 @@ use oxetcd_hookfile::schema::directory::HookDirectory;
 use oxetcd_hookfile::schema::stored::read_key_hooks;
 use oxetcd_system::host::stderr;
 
-use super::{DIRECTORY, STATE_DIRECTORY, directory};
+use super::directory;
 use crate::Exit;
+use crate::frame::hook_directories::{DIRECTORY, STATE_DIRECTORY};
 
 /// Checks that no hook from another `--dir` would use the state of this host's hook of the same name. It would count as
 /// an edit of that hook, and prune its files.

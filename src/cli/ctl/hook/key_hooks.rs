@@ -11,9 +11,9 @@ use oxetcd_hookfile::schema::directory::HookDirectory;
 use oxetcd_hookfile::schema::opt_in::read_opt_in;
 use oxetcd_hookfile::schema::stored::read_key_hooks;
 
-use super::hook_service::print_line;
 use crate::GlobalOptions;
-use crate::session::Session;
+use crate::frame::session::Session;
+use crate::frame::terminal::log::print_line;
 
 /// Adds the hooks that are defined in keys to `hooks`, using their saved copies in the `state`
 /// directory. Prints a warning if the copies cannot be read.

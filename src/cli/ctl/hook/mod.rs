@@ -1,21 +1,20 @@
 //! `etcdctl hook`: check, list and run the hooks of a host.
 
+pub(super) mod accept;
+pub(super) mod check;
+pub(super) mod convert;
 mod draft;
 pub(super) mod exec_watch;
-pub(super) mod hook_accept;
-mod hook_changes;
-pub(super) mod hook_check;
-pub(super) mod hook_convert;
-pub(super) mod hook_metrics;
-pub(super) mod hook_new;
-pub(super) mod hook_retry;
-pub(super) mod hook_service;
-pub(super) mod hook_status;
-mod hook_write;
 mod host_hooks;
 mod key_hooks;
+pub(super) mod metrics;
+pub(super) mod new;
 pub(super) mod other_etcd;
 pub(super) mod render;
+pub(super) mod retry;
+pub(super) mod service;
+pub(super) mod status;
+mod write;
 
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
@@ -37,16 +36,12 @@ use oxetcd_hookfile::schema::opt_in::OPT_IN_FILE;
 use oxetcd_system::config::summary::wrap;
 use oxetcd_system::host::systemd::sandbox::is_service;
 
-use super::terminal::{output, table};
-use super::{Exit, GlobalOptions, args, session};
-pub(crate) use hook_changes::render_changes;
-use hook_service::{ConnectRetry, print_line, serve, to_exit};
-
-/// The default directory of hook files.
-pub(super) const DIRECTORY: &str = "/etc/etcd/hooks.d";
-
-/// The directory of state files, unless systemd sets `STATE_DIRECTORY`.
-pub(super) const STATE_DIRECTORY: &str = "/var/lib/etcd-hooks";
+use self::service::{ConnectRetry, serve, to_exit};
+use super::{Exit, GlobalOptions};
+use crate::frame::hook_directories::{DIRECTORY, STATE_DIRECTORY};
+use crate::frame::terminal::log::print_line;
+use crate::frame::terminal::{output, table};
+use crate::frame::{args, session};
 
 /// The width of the help column that shows each setting and its value. A longer entry gets a line of its own.
 const NAME_WIDTH: usize = 26;
@@ -121,14 +116,14 @@ pub(super) fn command() -> Command {
                 .after_help("Example: etcdctl hook list")
                 .args([directory.clone(), state_option()]),
         )
-        .subcommand(hook_status::command().arg(state_option()))
-        .subcommand(hook_new::command().arg(directory.clone()))
+        .subcommand(status::command().arg(state_option()))
+        .subcommand(new::command().arg(directory.clone()))
         .subcommand(
             Command::new("schema")
                 .about("Print the JSON Schema of a hook file, for editors.")
                 .after_help("Example: etcdctl hook schema >hook.schema.json"),
         )
-        .subcommand(hook_convert::command())
+        .subcommand(convert::command())
         .subcommand(
             Command::new("run")
                 .about("Watch the keys and run the commands until SIGINT or SIGTERM.")
@@ -148,13 +143,13 @@ pub(super) fn command() -> Command {
                     state_option(),
                 ]),
         )
-        .subcommand(hook_write::command().args([
+        .subcommand(write::command().args([
             directory_option(),
             state_option().help(format!("Directory of the state files of the hook service (default: {STATE_DIRECTORY}).")),
         ]))
-        .subcommand(hook_accept::command().arg(state_option()))
-        .subcommand(hook_retry::command().arg(state_option()))
-        .subcommand(hook_metrics::command().arg(state_option()))
+        .subcommand(accept::command().arg(state_option()))
+        .subcommand(retry::command().arg(state_option()))
+        .subcommand(metrics::command().arg(state_option()))
 }
 
 fn directory_option() -> Arg {
@@ -190,17 +185,17 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     let (verb, matches) = args::subcommand(matches)?;
     match verb {
         "check" => check(global, matches),
-        "accept" => hook_accept::run(global, matches, &state_directory(matches)),
-        "convert" => hook_convert::run(global, matches),
+        "accept" => accept::run(global, matches, &state_directory(matches)),
+        "convert" => convert::run(global, matches),
         "list" => list(global, matches),
-        "metrics" => hook_metrics::run(matches, &state_directory(matches)),
-        "new" => hook_new::run(global, matches, directory(matches)),
-        "retry" => hook_retry::run(global, matches, &state_directory(matches)),
+        "metrics" => metrics::run(matches, &state_directory(matches)),
+        "new" => new::run(global, matches, directory(matches)),
+        "retry" => retry::run(global, matches, &state_directory(matches)),
         "run" if matches.get_flag("once") => {
             let state = state_directory(matches);
             let hooks = open_all(matches, &state)?;
             let names = names_or_all(&hooks, matches)?;
-            let printing = hook_check::print_differences(global, &hooks, &names, &state);
+            let printing = check::print_differences(global, &hooks, &names, &state);
             session::block_on(None, printing)
         }
         "run" => run_until_stopped(global, matches),
@@ -209,7 +204,7 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             schema["$schema"] = json!("http://json-schema.org/draft-07/schema#");
             Ok(output::print(&format!("{schema:#}\n"))?)
         }
-        "status" => hook_status::run(global, &state_directory(matches)),
+        "status" => status::run(global, &state_directory(matches)),
         "write" => {
             // Use `--state-dir` or the default path, but not the `STATE_DIRECTORY` environment
             // variable. `hook write` runs in another service's `ExecStartPre=`, so that variable
@@ -220,7 +215,7 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             let hooks = open_all(matches, state)?;
             let names = names_or_all(&hooks, matches)?;
             host_hooks::check_own_state(matches, &names, state)?;
-            hook_write::run(global, matches, &hooks, &names, state)
+            write::run(global, matches, &hooks, &names, state)
         }
         _ => Err(Exit::usage(
             "hook: expected accept, check, convert, list, metrics, new, retry, run, schema, status or write",
@@ -244,7 +239,7 @@ fn check(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
             let hooks = open_all(matches, &state)?;
             let state = names.is_empty().then_some(state.as_path());
             let names = names_or_all(&hooks, matches)?;
-            let checking = hook_check::check(global, &hooks, &names, must_render, state);
+            let checking = check::check(global, &hooks, &names, must_render, state);
             session::block_on(None, checking)
         }
     }
@@ -254,7 +249,7 @@ fn check_paths(global: &GlobalOptions, paths: &[&String], must_render: bool) -> 
     let mut errors = Vec::new();
     for path in paths {
         let checked = draft::open(Path::new(path)).and_then(|hooks| {
-            let checking = hook_check::check(global, &hooks, hooks.names(), must_render, None);
+            let checking = check::check(global, &hooks, hooks.names(), must_render, None);
             session::block_on(None, checking)
         });
         errors.extend(checked.err().map(|exit| exit.message));

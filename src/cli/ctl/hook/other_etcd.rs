@@ -14,8 +14,8 @@ use oxetcd_hookfile::schema::opt_in::read_opt_in;
 use oxetcd_hookfile::schema::warnings::list_warnings_without_rollouts;
 
 use crate::GlobalOptions;
-use crate::mode::Mode;
-use crate::session::{self, Session};
+use crate::frame::mode::Mode;
+use crate::frame::session::{self, Session};
 
 /// The longest wait for a server, in a command that also works without one.
 const TIMEOUT: Duration = Duration::from_secs(5);

@@ -18,9 +18,10 @@ use oxetcd_system::host::client_name;
 
 use super::description::describe;
 use super::{man_files, markdown};
-use crate::mode::Mode;
-use crate::terminal::output;
-use crate::{Exit, GlobalOptions, args};
+use crate::frame::args;
+use crate::frame::mode::Mode;
+use crate::frame::terminal::output;
+use crate::{Exit, GlobalOptions};
 
 /// The pages that every page of a program refers to.
 const SEE_ALSO: &str = "etcd(1), etcdctl(1), etcdutl(1), etcd.conf(5), etcd-site(5), etcd-hooks(5), etcd-cloud-config(5), etcd-cloudinit(1), etcd-discovery(1)";
@@ -69,7 +70,7 @@ fn write_all(directory: &Path) -> io::Result<usize> {
     let mut count = 0;
     for program in [
         crate::command(Mode::Own),
-        crate::v3::etcdutl::command(),
+        crate::keys::v3::etcdutl::command(),
         daemon(),
         discovery(),
         oxetcd_cloudinit::command::command(),

@@ -9,7 +9,7 @@ use oxetcd_site::SettingGroup;
 use oxetcd_system::config::VERSION;
 use oxetcd_system::config::table::{ETCD_OPTIONS, FileKey, Form, OptionSpec, Section};
 
-use crate::hook::{DIRECTORY, STATE_DIRECTORY};
+use crate::frame::hook_directories::{DIRECTORY, STATE_DIRECTORY};
 
 /// The sections of the configuration file, with the headings of their options.
 const CONF_SECTIONS: [(Option<&str>, &str); 3] = [

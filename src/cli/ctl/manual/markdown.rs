@@ -16,8 +16,8 @@ use oxetcd_system::config::table::{DISCOVERY_OPTIONS, ETCD_OPTIONS, Form, Option
 
 use super::description::describe;
 use super::man_files;
-use crate::global;
-use crate::mode::Mode;
+use crate::frame::global;
+use crate::frame::mode::Mode;
 
 /// Writes one file for each page, and returns their number.
 pub(super) fn write_all(directory: &Path) -> io::Result<usize> {
@@ -56,7 +56,7 @@ fn format_commands() -> String {
 
     page += "\n## Other programs\n";
     for mut program in [
-        crate::v3::etcdutl::command(),
+        crate::keys::v3::etcdutl::command(),
         oxetcd_cloudinit::command::command(),
     ] {
         program.build();

@@ -9,8 +9,8 @@ use oxetcd_system::config::help;
 use oxetcd_system::config::summary::{self, Summary, to_text};
 use oxetcd_system::host::client_name;
 
-use crate::global;
-use crate::mode::Mode;
+use crate::frame::global;
+use crate::frame::mode::Mode;
 
 const V2_WORK: &str = "\
 Keys:

@@ -6,10 +6,10 @@ use super::comparison::Comparison;
 use super::input::LoadedSite;
 use super::locate::format_diagnostic;
 use super::print::warning_to_json;
-use crate::change::ChangeReport;
-use crate::rollout::explain::RESPONSE_TIMEOUT;
-use crate::rollout::{print_progress, print_warning};
-use crate::session::Session;
+use crate::frame::session::Session;
+use crate::wait::change::report::ChangeReport;
+use crate::wait::explain::RESPONSE_TIMEOUT;
+use crate::wait::progress::{print_progress, print_warning};
 
 /// Prints the warnings that the plan lacked, and adds them to `report`.
 pub(super) async fn report_modes(

@@ -21,18 +21,22 @@ use super::input::{
 use super::locate::{choose_site, is_keys_file};
 use super::print::report_plan;
 use super::{adoption, consent, failure, results};
-use crate::change::{
-    Bystanders, ChangeReport, ChangeWait, PendingWrite, QueueWait, apply as keys_apply,
-    explain_interruptions, report_doubts,
-};
-use crate::global::SHOW_OUTPUT;
-use crate::rollout::explain::RESPONSE_TIMEOUT;
-use crate::rollout::{AppliedFile, AwaitedHooks, print_progress};
-use crate::session::{self, Session};
-use crate::site_names::name_keys_in_error;
-use crate::steps::show_output_option;
-use crate::terminal::repeats::fold_repeats;
-use crate::{Exit, GlobalOptions, Output, args};
+use crate::change::{PendingWrite, QueueWait, apply as keys_apply};
+use crate::frame::args;
+use crate::frame::global::SHOW_OUTPUT;
+use crate::frame::session::{self, Session};
+use crate::frame::site_names::name_keys_in_error;
+use crate::frame::terminal::repeats::fold_repeats;
+use crate::wait::applied_file::AppliedFile;
+use crate::wait::change::ChangeWait;
+use crate::wait::change::instances::{Bystanders, report_doubts};
+use crate::wait::change::interruption::explain_interruptions;
+use crate::wait::change::report::ChangeReport;
+use crate::wait::explain::RESPONSE_TIMEOUT;
+use crate::wait::follow::AwaitedHooks;
+use crate::wait::progress::print_progress;
+use crate::wait::steps::show_output_option;
+use crate::{Exit, GlobalOptions, Output};
 
 /// The longest wait for hosts that are still joining.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);

@@ -19,9 +19,9 @@ use super::clients::ClientCheck;
 use super::comparison::Comparison;
 use super::input::LoadedSite;
 use crate::Exit;
-use crate::rollout::print_progress;
-use crate::session::Session;
-use crate::terminal::diff::to_safe_line;
+use crate::frame::session::Session;
+use crate::frame::terminal::diff::to_safe_line;
+use crate::wait::progress::print_progress;
 
 /// A site's directory in a git repository.
 pub(super) struct Checkout {

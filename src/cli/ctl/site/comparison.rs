@@ -22,9 +22,9 @@ use super::v3_port;
 use super::waits::add_cluster_waits;
 use crate::Exit;
 use crate::change::QueueWait;
-use crate::rollout::explain::to_line;
-use crate::rollout::print_progress;
-use crate::session::Session;
+use crate::frame::session::Session;
+use crate::wait::explain::to_line;
+use crate::wait::progress::print_progress;
 
 /// The number of attempts to plan while other jobs keep changing the site.
 const ATTEMPTS_MAX: usize = 10;

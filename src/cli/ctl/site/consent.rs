@@ -12,8 +12,8 @@ use oxetcd_system::host::stderr;
 
 use super::comparison::Comparison;
 use super::print::format_plan;
-use crate::rollout::print_progress;
-use crate::session::Session;
+use crate::frame::session::Session;
+use crate::wait::progress::print_progress;
 use crate::{Exit, Output};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -16,9 +16,10 @@ use oxetcd_system::host::stderr;
 use oxetcd_system::net::managed::{Ca, read_public_key};
 use oxetcd_system::net::tls::Connector;
 
-use crate::security::certificates::{CA, CERTIFICATE, KEY};
-use crate::security::token::read_secret;
-use crate::{Exit, GlobalOptions, args, private_directory};
+use crate::cluster::security::certificates::{CA, CERTIFICATE, KEY};
+use crate::cluster::security::token::read_secret;
+use crate::frame::{args, private_directory};
+use crate::{Exit, GlobalOptions};
 
 /// The directory with this user's credentials for one site.
 pub(super) struct Credentials {

@@ -3,8 +3,9 @@
 use clap::{ArgMatches, Command};
 use serde_json::json;
 
-use crate::terminal::diff::to_safe_line;
-use crate::{Exit, GlobalOptions, args, session};
+use crate::frame::terminal::diff::to_safe_line;
+use crate::frame::{args, session};
+use crate::{Exit, GlobalOptions};
 
 pub(super) fn command() -> Command {
     Command::new("diff")

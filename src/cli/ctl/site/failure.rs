@@ -9,9 +9,9 @@ use oxetcd_site::plan::Plan;
 use oxetcd_site::{Compiled, HostFailure};
 
 use super::locate::format_diagnostic;
-use crate::failures::read_failures;
-use crate::rollout::AwaitedHooks;
-use crate::session::Session;
+use crate::frame::session::Session;
+use crate::wait::failures::read_failures;
+use crate::wait::follow::AwaitedHooks;
 
 /// Returns the lines to append to the error of change `id`, or `None` if the cluster does not respond.
 pub(super) async fn locate(

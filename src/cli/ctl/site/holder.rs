@@ -17,8 +17,9 @@ use oxetcd_system::host::stderr;
 use oxetcd_system::net::managed::MemberTls;
 
 use super::credentials::{Credentials, derive_ca, with_members};
-use crate::session::{self, Session};
-use crate::{Exit, GlobalOptions, args};
+use crate::frame::args;
+use crate::frame::session::{self, Session};
+use crate::{Exit, GlobalOptions};
 
 /// The time that a member gets to say whether it accepts a secret.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);

@@ -12,8 +12,9 @@ use oxetcd_base::cluster::secret::Secret;
 use oxetcd_site::{NAME_RULE, SERVICE_SCHEMA, SITE_FILE, SITE_SCHEMA, list_schemas};
 
 use super::credentials::{Credentials, read_given_secret, secret_file_option};
-use crate::security::secret::generate;
-use crate::{Exit, GlobalOptions, args};
+use crate::cluster::security::secret::generate;
+use crate::frame::args;
+use crate::{Exit, GlobalOptions};
 
 /// The name of the example site.
 const DEFAULT_NAME: &str = "production";

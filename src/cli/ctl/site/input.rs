@@ -10,7 +10,8 @@ use oxetcd_site::{Compiled, Sources, SuppliedSecrets, compile};
 use oxetcd_template::sandbox::Batch;
 
 use super::clients::ClientCheck;
-use crate::{Exit, args, global};
+use crate::Exit;
+use crate::frame::{args, global};
 
 pub(super) struct LoadedSite {
     pub(super) compiled: Compiled,

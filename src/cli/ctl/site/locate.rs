@@ -11,7 +11,7 @@ use oxetcd_site::{Diagnostic, find_site_file, is_for_other_program};
 
 use super::credentials::Credentials;
 use crate::Exit;
-use crate::terminal::diff::to_safe_line;
+use crate::frame::terminal::diff::to_safe_line;
 
 /// The mode bits of a directory such as `/tmp`: sticky, and writable by all.
 const SHARED_DIRECTORY: u32 = 0o1002;

@@ -14,9 +14,10 @@ use super::credentials::{Credentials, secret_file_option};
 use super::holder::{Holder, Standing, refuse_secret};
 use super::locate::require_site;
 use super::user_data::list_roles;
-use crate::security::{auth, host_add, role};
-use crate::session::{self, Session};
-use crate::{Exit, GlobalOptions, args};
+use crate::cluster::security::{host_add, role};
+use crate::frame::args;
+use crate::frame::session::{self, Session, print_done};
+use crate::{Exit, GlobalOptions};
 
 const LIFETIME_DAYS: u64 = 90;
 
@@ -61,7 +62,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
 
         let mut lines = vec![login.issue_certificate().await?];
         lines.extend(clients.enrol(session).await?);
-        auth::print_done(session, &lines.join("\n"))
+        print_done(session, &lines.join("\n"))
     })
 }
 

@@ -1,4 +1,5 @@
-//! The commands of sites: `init`, `plan`, `site`, and the forms of `apply`, `render` and `status` that take a site.
+//! The commands of sites: `init`, `plan`, `render`, `apply`, `status` and `site`. `apply` passes a keys file on to
+//! `change`, and `status` shows the members if it is given no site.
 //!
 //! - `locate` finds the site of a command, and `credentials` connects to its cluster.
 //! - `input` reads the site and its secrets, `comparison` plans against the cluster, and `print` formats the plan.
@@ -31,6 +32,7 @@ mod replace_secret;
 mod results;
 pub(super) mod select;
 pub(super) mod status;
+mod status_screen;
 mod trusted;
 mod user_data;
 mod v3_port;
@@ -38,7 +40,8 @@ mod waits;
 
 use clap::{ArgMatches, Command};
 
-use super::{Exit, GlobalOptions, args};
+use super::{Exit, GlobalOptions};
+use crate::frame::args;
 
 pub(crate) fn command() -> Command {
     Command::new("site")

@@ -14,10 +14,12 @@ use super::credentials::connect_options;
 use super::input::{LoadedSite, allow_missing_option, allow_older_option, secrets_option};
 use super::locate::choose_site;
 use super::print::report_plan;
-use crate::change::{ChangeReport, QueueWait};
-use crate::site_names::name_keys_in_error;
-use crate::terminal::diff::indent_safely;
-use crate::{Exit, GlobalOptions, args, session};
+use crate::change::QueueWait;
+use crate::frame::site_names::name_keys_in_error;
+use crate::frame::terminal::diff::indent_safely;
+use crate::frame::{args, session};
+use crate::wait::change::report::ChangeReport;
+use crate::{Exit, GlobalOptions};
 
 const HELP: &str = "\
 Example: etcdctl plan

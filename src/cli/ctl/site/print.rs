@@ -12,10 +12,10 @@ use oxetcd_site::{Check, Diagnostic};
 use super::comparison::Comparison;
 use super::locate::format_diagnostic;
 use crate::Exit;
-use crate::change::ChangeReport;
-use crate::rollout::print_progress;
-use crate::session::Session;
-use crate::terminal::diff::{indent_safely, to_safe_line};
+use crate::frame::session::Session;
+use crate::frame::terminal::diff::{indent_safely, to_safe_line};
+use crate::wait::change::report::ChangeReport;
+use crate::wait::progress::print_progress;
 
 /// The first host whose entry has shown a change, by service and change.
 type ShownFiles<'a> = BTreeMap<(&'a str, &'a FileChange), &'a str>;

@@ -10,7 +10,8 @@ use hyper::header::HeaderName;
 use oxetcd_agent::health::{HealthFault, HealthTracker, to_health_command};
 use oxetcd_hookfile::schema::probe::{HeaderSource, Probe, StatusRule};
 
-use crate::{Exit, GlobalOptions, args, session};
+use crate::frame::{args, session};
+use crate::{Exit, GlobalOptions};
 
 pub(crate) fn command() -> Command {
     Command::new("probe")

@@ -15,9 +15,10 @@ use super::commit::{Checkout, read_checked};
 use super::input::{LoadedSite, refuse_flags, secrets_option};
 use super::locate::{choose_site, format_diagnostic, is_keys_file};
 use super::print::warning_to_json;
+use crate::frame::args;
+use crate::frame::terminal::diff::to_safe_line;
 use crate::hook::render as keys_render;
-use crate::terminal::diff::to_safe_line;
-use crate::{Exit, GlobalOptions, Output, args};
+use crate::{Exit, GlobalOptions, Output};
 
 pub(crate) fn command() -> Command {
     keys_render::command()

@@ -22,11 +22,12 @@ use super::credentials::{Credentials, derive_ca};
 use super::holder::{Holder, Standing, explain_refusal};
 use super::locate::require_site;
 use super::trusted::Trusted;
-use crate::security::secret::generate;
-use crate::security::token::read_secret;
-use crate::security::{host_add, host_api};
-use crate::session::{self, Session};
-use crate::{Exit, GlobalOptions, args};
+use crate::cluster::security::secret::generate;
+use crate::cluster::security::token::read_secret;
+use crate::cluster::security::{host_add, host_api};
+use crate::frame::args;
+use crate::frame::session::{self, Session};
+use crate::{Exit, GlobalOptions};
 
 /// The time that members get to drop the old secret, and that running workers then get to drop its CA.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(20);

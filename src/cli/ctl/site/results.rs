@@ -11,8 +11,8 @@ use oxetcd_fleet::rollout::{HookResult, HookStage};
 
 use super::comparison::Comparison;
 use crate::Exit;
-use crate::change::ChangeReport;
-use crate::rollout::explain::to_line;
+use crate::wait::change::report::ChangeReport;
+use crate::wait::explain::to_line;
 
 /// Whether each service of one host has changed. `None` means that the host has not confirmed it.
 type Services<'a> = BTreeMap<&'a str, Option<bool>>;

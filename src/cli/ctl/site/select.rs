@@ -9,7 +9,7 @@ use oxetcd_system::host::stderr;
 
 use super::credentials::connect_options;
 use super::locate::{find_enclosing_site, is_keys_file, require_site_at};
-use crate::policy::Policy;
+use crate::frame::policy::Policy;
 use crate::{Exit, GlobalOptions, Output};
 
 /// The commands that show or name a site's services or changes. They must never reach another

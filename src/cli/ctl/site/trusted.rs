@@ -7,10 +7,10 @@ use oxetcd_lifecycle::membership::enrolment::{HostList, ListedHost};
 use oxetcd_lifecycle::membership::replacement::SecretList;
 
 use crate::Exit;
-use crate::security::host_api;
-use crate::session::Session;
-use crate::terminal::diff::to_safe_line;
-use crate::terminal::table;
+use crate::cluster::security::host_api;
+use crate::frame::session::Session;
+use crate::frame::terminal::diff::to_safe_line;
+use crate::frame::terminal::table;
 
 /// The cluster's members and hosts at one moment.
 pub(super) struct Trusted {

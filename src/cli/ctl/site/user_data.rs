@@ -18,8 +18,9 @@ use oxetcd_site::{Header, V3Port, read_header};
 use super::credentials::{Credentials, list_members, secret_file_option};
 use super::holder::check_is_current;
 use super::locate::require_site;
-use crate::security::token::make_claims;
-use crate::{Exit, GlobalOptions, args};
+use crate::cluster::security::token::make_claims;
+use crate::frame::args;
+use crate::{Exit, GlobalOptions};
 
 /// The start of the user-data. The `coreos` section is inside a file, because cloud-init's schema does not allow it.
 const WRAPPER: &str = r#"#cloud-config
@@ -401,7 +402,7 @@ mod tests {
     use oxetcd_cloudinit::document::{self, Sections};
 
     use super::*;
-    use crate::security::secret::generate;
+    use crate::cluster::security::secret::generate;
 
     #[test]
     fn documents_are_valid_and_only_members_get_the_secret() {

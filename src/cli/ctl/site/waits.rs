@@ -9,7 +9,7 @@ use oxetcd_site::plan::Plan;
 
 use crate::Exit;
 use crate::change::{QueueWait, list_reverted};
-use crate::session::Session;
+use crate::frame::session::Session;
 
 /// Adds the site's open changes to `plan`, and the pauses and halts of its services. `planned`
 /// has the keys that the plan changes.

@@ -13,8 +13,9 @@ use oxetcd_system::host::stderr;
 use oxetcd_system::host::systemd::{FOLLOWER, LEADER};
 
 use self::service::Service;
-use crate::terminal::output;
-use crate::{Exit, GlobalOptions, args, session};
+use crate::frame::terminal::output;
+use crate::frame::{args, session};
+use crate::{Exit, GlobalOptions};
 
 const EXAMPLE: &str = "\
 Examples:

@@ -15,10 +15,11 @@ use oxetcd_fleet::report::is_valid_name;
 use oxetcd_hookfile::offline::{OfflineHost, render_offline};
 
 use self::site::{Hooks, SiteKeys};
-use super::DIRECTORY;
-use super::hook_service::print_line;
-use crate::terminal::diff::to_safe_line;
-use crate::{Exit, GlobalOptions, args, private_directory, session};
+use crate::frame::hook_directories::DIRECTORY;
+use crate::frame::terminal::diff::to_safe_line;
+use crate::frame::terminal::log::print_line;
+use crate::frame::{args, private_directory, session};
+use crate::{Exit, GlobalOptions};
 
 const HELP: &str = "\
 Examples:

@@ -11,8 +11,8 @@ use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_site::keys_file::{KeysFile, list_parents};
 
 use crate::Exit;
-use crate::hook::hook_service::print_line;
-use crate::terminal::diff::to_safe_line;
+use crate::frame::terminal::diff::to_safe_line;
+use crate::frame::terminal::log::print_line;
 
 /// The result of loading each hook, by hook name.
 pub(super) type Hooks = BTreeMap<String, Result<CheckoutHook, CheckoutError>>;

@@ -142,7 +142,7 @@ fn describe(help: Option<&StyledStr>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mode::Mode;
+    use crate::frame::mode::Mode;
 
     #[test]
     fn the_choices_depend_on_the_earlier_words() {

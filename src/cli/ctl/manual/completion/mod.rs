@@ -12,9 +12,10 @@ use clap_complete::Shell;
 
 use oxetcd_system::host::client_name;
 
-use crate::mode::Mode;
-use crate::terminal::output;
-use crate::{Exit, GlobalOptions, args};
+use crate::frame::args;
+use crate::frame::mode::Mode;
+use crate::frame::terminal::output;
+use crate::{Exit, GlobalOptions};
 
 /// The command line.
 pub(crate) fn command() -> Command {

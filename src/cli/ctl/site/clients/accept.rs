@@ -17,11 +17,12 @@ use oxetcd_site::{Client, Header};
 
 use super::certificate::Certificate;
 use super::format_grants;
-use crate::rollout::explain::to_line;
-use crate::security::replaced_keys::{is_key_of, is_revoked};
-use crate::security::{host_api, role, role_ranges};
-use crate::session::Session;
-use crate::{Exit, args};
+use crate::Exit;
+use crate::cluster::security::replaced_keys::{is_key_of, is_revoked};
+use crate::cluster::security::{host_api, role, role_ranges};
+use crate::frame::args;
+use crate::frame::session::Session;
+use crate::wait::explain::to_line;
 
 /// The clients that `--accept-client` names.
 pub(in crate::site) struct AcceptedClients<'a>(Vec<AcceptedClient<'a>>);

@@ -14,7 +14,7 @@ use oxetcd_site::{Check, Client, Compiled, Diagnostic, Header};
 use super::certificate::Certificate;
 use super::format_grants;
 use crate::Exit;
-use crate::health::expiry::rate_now;
+use crate::cluster::health::expiry::rate_now;
 use crate::site::locate::format_program;
 
 /// The time by which an enrolment may outlast its certificate, in seconds. It covers differences between clocks.

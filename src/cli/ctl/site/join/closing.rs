@@ -5,7 +5,7 @@ use oxetcd_base::util::plural::join_names;
 use oxetcd_site::{Header, V3Port};
 
 use crate::Exit;
-use crate::session::Session;
+use crate::frame::session::Session;
 use crate::site::user_data::find_v3_address;
 
 /// The port at which a member without `v3-addr` may serve the programs of its own host.

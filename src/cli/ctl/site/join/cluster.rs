@@ -12,7 +12,7 @@ use oxetcd_fleet::services::view::{ListedService, ServiceHost};
 
 use super::inspection::InspectedHost;
 use crate::Exit;
-use crate::session::Session;
+use crate::frame::session::Session;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 

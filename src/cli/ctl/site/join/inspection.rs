@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use oxetcd_base::cluster::Address;
 
 use super::ssh::{Ssh, SshError};
-use crate::session::Session;
+use crate::frame::session::Session;
 use crate::site::user_data::{find_name, list_sites};
 
 pub(super) const DOCUMENT_PATH: &str = "/etc/credstore/etcd.cloud-config";

@@ -8,8 +8,8 @@ use oxetcd_base::access::site_layout::parse_apply_role;
 use super::cluster::Cluster;
 use super::inspection::{DOCUMENT_PATH, InspectedHost};
 use crate::Exit;
-use crate::security::role;
-use crate::session::Session;
+use crate::cluster::security::role;
+use crate::frame::session::Session;
 
 pub(super) struct Ownership<'a> {
     site: &'a str,

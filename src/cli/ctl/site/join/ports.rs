@@ -18,7 +18,7 @@ use oxetcd_system::net::{ConnectError, ConnectOptions, connect, connect_tcp};
 use super::cluster::Cluster;
 use super::inspection::InspectedHost;
 use super::label_with_host;
-use crate::session::Session;
+use crate::frame::session::Session;
 
 const OPTIONS: ConnectOptions = ConnectOptions {
     timeout: Duration::from_secs(10),

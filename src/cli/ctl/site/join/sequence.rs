@@ -13,8 +13,8 @@ use super::cluster::{Cluster, Expectation};
 use super::label_with_host;
 use super::plan::HostPlan;
 use crate::Exit;
-use crate::rollout::print_progress;
-use crate::session::Session;
+use crate::frame::session::Session;
+use crate::wait::progress::print_progress;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 

@@ -10,9 +10,9 @@ use data_encoding::BASE64;
 use super::connection::{Connection, ConnectionError, FACT_PREFIX, Target};
 use super::label_with_host;
 use super::package::Package;
-use crate::rollout::print_progress;
-use crate::session::Session;
-use crate::terminal::password;
+use crate::frame::session::Session;
+use crate::frame::terminal::password;
+use crate::wait::progress::print_progress;
 
 const SCRIPT: &str = include_str!("host.sh");
 

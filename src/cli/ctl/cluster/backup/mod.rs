@@ -1,0 +1,18 @@
+//! Commands for backups and migration.
+
+pub(super) mod data_dir;
+pub(crate) mod destination;
+pub(super) mod dump;
+mod etcd_snapshot;
+pub(crate) mod expired;
+pub(crate) mod export;
+mod exposure;
+pub(crate) mod import;
+mod keys_format;
+mod marks;
+mod overwrite;
+mod retry;
+mod rotation;
+mod sites;
+pub(crate) mod snapshot;
+mod v3;

@@ -1,0 +1,59 @@
+//! Existing directories: read one, or set its TTL.
+
+use oxetcd_client::error_code::NOT_A_DIRECTORY;
+use oxetcd_client::{Answer, ApiError, Client, Error, Get, Put, Request};
+
+use crate::Exit;
+use crate::frame::session::Session;
+
+/// Read the directory at `key`.
+///
+/// # Errors
+///
+/// [`Error::Api`] with "Not a directory" if it is a file, or with "Key not found"; the other errors of the client.
+pub(crate) async fn get(client: &Client, key: &str) -> Result<Answer, Error> {
+    let answer = client.send(&Get::default().request(key)).await?;
+    let event = answer.event()?;
+    if event.node.dir {
+        return Ok(answer);
+    }
+    Err(Error::Api(ApiError {
+        error_code: NOT_A_DIRECTORY,
+        message: String::from("Not a directory"),
+        cause: event.node.key,
+        index: answer.index.unwrap_or_default(),
+    }))
+}
+
+/// Set the TTL of the directory at `key`, and print the response.
+///
+/// # Errors
+///
+/// It is a file, which is checked first, since older servers would clear its value; the errors of the client.
+pub(crate) async fn refresh(session: &Session, key: &str, ttl: Option<u64>) -> Result<(), Exit> {
+    let put = Put {
+        directory: true,
+        prev_exist: Some(true),
+        ttl,
+        ..Put::default()
+    };
+    // 0.4 sent one request, and --debug shows that one.
+    let client = session.silent_client();
+    match get(&client, key).await {
+        Err(Error::Api(error)) if error.error_code == NOT_A_DIRECTORY => {
+            if ttl.is_none() && is_of_0_4(&client).await {
+                return session.print_directory(&put.request(key)).await;
+            }
+            Err(error.into())
+        }
+        // Any other error is the server's response to the change itself.
+        Ok(_) | Err(_) => session.print_directory(&put.request(key)).await,
+    }
+}
+
+/// Whether the server is etcd 0.4, which refuses a write without value and TTL, for files too. A later server
+/// clears the file.
+async fn is_of_0_4(client: &Client) -> bool {
+    let version = client.send(&Request::page("/version")).await;
+    version.is_ok_and(|page| page.is_success() && page.body.starts_with(b"etcd 0."))
+}

@@ -1,0 +1,65 @@
+//! Sends a write, and removes the values of secret keys from all that the command prints about it.
+
+use std::slice;
+
+use oxetcd_client::error_code::COMPARE_FAILED;
+use oxetcd_client::{Answer, Error, Request, SecretMarks, clean_key};
+
+use crate::Exit;
+use crate::frame::session::Session;
+
+/// The text in place of a secret value.
+pub(super) const MASK: &str = "***";
+
+/// Sends a write of `key`, and prints the response.
+pub(super) async fn print_write(
+    session: &Session,
+    key: &str,
+    request: &Request,
+) -> Result<(), Exit> {
+    let key = clean_key(key);
+    let (answer, marks) = send_write(session, slice::from_ref(&key), request).await?;
+
+    match answer.event() {
+        Ok(event) => Ok(session.output.print_file(&answer, &event)?),
+        // The cause of this error quotes the stored value.
+        Err(Error::Api(mut error)) if error.error_code == COMPARE_FAILED && marks.covers(&key) => {
+            MASK.clone_into(&mut error.cause);
+            Err(Error::Api(error).into())
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Sends a request that writes the clean `keys`. Returns the response without secret values, and the marks.
+pub(super) async fn send_write(
+    session: &Session,
+    keys: &[String],
+    request: &Request,
+) -> Result<(Answer, SecretMarks), Exit> {
+    // `--debug` prints the request before it is sent, so it needs the marks earlier.
+    let mut has_secret = false;
+    if session.prints_bodies() {
+        let marks = fetch_marks(session).await;
+        has_secret = keys.iter().any(|key| marks.covers(key));
+    }
+    let mut answer = session
+        .with_secrecy(has_secret)
+        .client
+        .send(request)
+        .await?;
+
+    let may_have_value = answer.is_success() || answer.status == 412;
+    if !answer.is_oxetcd || !may_have_value {
+        return Ok((answer, SecretMarks::default()));
+    }
+    let marks = fetch_marks(session).await;
+    marks.mask(&mut answer)?;
+    Ok((answer, marks))
+}
+
+/// Fetches the marks. If that fails, every key counts as secret, because the write itself must not be reported as failed.
+async fn fetch_marks(session: &Session) -> SecretMarks {
+    let fetched = session.fetch_secret_marks().await;
+    fetched.unwrap_or_else(|_| SecretMarks::all())
+}

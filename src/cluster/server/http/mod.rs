@@ -19,7 +19,7 @@ mod renewals;
 pub(crate) mod reply;
 mod route;
 mod standby;
-mod starting;
+pub(super) mod starting;
 mod takeover;
 pub mod v2;
 mod v3;

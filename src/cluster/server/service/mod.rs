@@ -1,84 +1,27 @@
 //! Protocol-independent client operations. Request handlers only authenticate the caller and
 //! translate the wire format.
 //!
-//! - `kv`: authorized reads, writes and transactions.
-//! - `renewals`: renewal of all of a host's announced keys in one log entry.
-//! - `watch`: authorized, resumable watches.
-//! - `admin`: users, roles, alarms and backups.
-//! - `history`: the change history, and atomic updates of all keys below a prefix.
-//! - `waiting_jobs`: the order of the jobs that wait to apply the same prefixes.
-//! - `outcomes`: the rollout progress and outcome of key changes.
-//! - `hook_groups`: the key prefixes from which hosts load hook definitions.
-//! - `sites`: the hooks, the keys and the hosts of a site.
-//! - `templates`: the keys that hold templates, so that `etcdctl apply` can check changes to them.
-//! - `hosts`: enrolment and revocation, with managed TLS.
-//! - `clients`: the certificates of enrolled clients.
-//! - `replacement`: replacing the cluster's secret, and keeping a dropped one out of use.
-//! - `vouchers`: enrolment in a rebuilt cluster, for a worker whose join token is superseded.
-//! - `last_use`: the time at which each enrolled host last used its TLS key.
-//! - `passwords`: hashing, and the cache of verified passwords.
-//! - `records`: the replicated records of rollouts and drains.
-//! - `record_error`: the errors of operations on rollouts and drains.
-//! - `bystanders`: rollout requests from enrolled clients, whose hooks take no turns.
-//! - `reboot_lock`: listing and removal of the reboot lock's holders.
-//! - `drains`: the requests that begin and end drains.
-//! - `coordination`: the leader's rollout and drain decisions.
-//! - `rollout_rights`: who may see a rollout.
-//! - `turn_watch`: long polls from hosts that wait for their turn.
-//! - `observations`: host reports, converted to input for the coordinator.
-//! - `followers`: waiting until hooks have applied a change to a service's announcement.
-//! - `output`, `activity`: the output of failed steps, and the running steps. `output_rights` says who may read them.
-//! - `names`: detection of hosts that share a name.
-//! - `eviction`: cleanup after a host is forgotten or revoked.
-//! - `rights`: the permissions that an operation needs, and the redaction of its result.
+//! - `keys`: reads, writes and watches of v2 keys, and the change history.
 //! - `v3`: the operations of the v3 API.
+//! - `users`: users, roles and passwords, and the other operations of an administrator.
+//! - `enrolment`: the hosts and clients of a cluster with managed TLS, and their certificates.
+//! - `rollouts`: the requests and decisions of rollouts, drains and reboots.
+//! - `views`: read-only views of hooks, services and sites.
 
-mod activity;
-mod admin;
-mod bystanders;
-mod clients;
-mod coordination;
-pub(crate) mod drains;
-mod eviction;
-mod followers;
-mod guests;
-pub(crate) mod history;
-mod hook_groups;
-pub(crate) mod hosts;
-mod kv;
-mod last_use;
-mod locks;
-pub(crate) mod names;
-mod observations;
-mod order;
-mod outcomes;
-mod output;
-mod output_rights;
-pub(crate) mod passwords;
-mod reboot_lock;
-mod record_error;
-pub(crate) mod records;
-mod renewals;
-mod replacement;
-mod rights;
-mod rollout_rights;
-mod secret_marks;
-mod service_view;
-mod sites;
-mod templates;
-mod turn_watch;
+pub(super) mod enrolment;
+pub(super) mod keys;
+pub(super) mod rollouts;
+pub(super) mod users;
 pub(crate) mod v3;
-mod vouchers;
-mod waiting_jobs;
-mod watch;
+mod views;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, RwLockReadGuard};
 use std::time::{Duration, Instant};
 
-pub(crate) use self::output_rights::OutputReader;
-pub(crate) use rights::Scope;
-pub(crate) use watch::{Watch, WatchRequest, WatchStart};
+pub(crate) use self::keys::rights::Scope;
+pub(crate) use self::keys::watch::{Watch, WatchRequest, WatchStart};
+pub(crate) use self::views::output_rights::OutputReader;
 
 use oxetcd_base::access::{self, Rules};
 use oxetcd_lifecycle::membership::Administration;
@@ -99,15 +42,15 @@ pub(crate) struct Service {
     pub(crate) started: Instant,
     watches: AtomicU64,
     tokens: v3::Tokens,
-    pub(crate) passwords: passwords::Passwords,
+    pub(crate) passwords: users::passwords::Passwords,
     /// A lock that lets only one waiting request at a time poll for drain changes.
     drain_poller: tokio::sync::Mutex<()>,
-    bystanders: bystanders::Bystanders,
-    waiting_jobs: waiting_jobs::WaitingJobs,
-    coordination: OnceLock<coordination::Coordination>,
-    turn_watchers: turn_watch::TurnWatchers,
+    bystanders: rollouts::bystanders::Bystanders,
+    waiting_jobs: keys::waiting_jobs::WaitingJobs,
+    coordination: OnceLock<rollouts::coordination::Coordination>,
+    turn_watchers: rollouts::turn_watch::TurnWatchers,
     /// The state for enrolling hosts, or `None` without `-tls managed`.
-    registrar: Option<hosts::Registrar>,
+    registrar: Option<enrolment::hosts::Registrar>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -174,17 +117,17 @@ impl Service {
     ) -> Arc<Self> {
         Arc::new(Self {
             handle,
-            registrar: managed.map(|(tls, members)| hosts::Registrar::new(tls, members)),
+            registrar: managed.map(|(tls, members)| enrolment::hosts::Registrar::new(tls, members)),
             limits,
             watches: AtomicU64::new(0),
             drain_poller: tokio::sync::Mutex::default(),
-            bystanders: bystanders::Bystanders::default(),
-            waiting_jobs: waiting_jobs::WaitingJobs::default(),
+            bystanders: rollouts::bystanders::Bystanders::default(),
+            waiting_jobs: keys::waiting_jobs::WaitingJobs::default(),
             coordination: OnceLock::new(),
             started: Instant::now(),
-            turn_watchers: turn_watch::TurnWatchers::default(),
+            turn_watchers: rollouts::turn_watch::TurnWatchers::default(),
             tokens: v3::Tokens::new(limits.token_ttl),
-            passwords: passwords::Passwords::default(),
+            passwords: users::passwords::Passwords::default(),
         })
     }
 

@@ -11,7 +11,7 @@ use oxetcd_system::net;
 
 use super::denied::Denied;
 use crate::http::{PeerNames, Port, Source};
-use crate::service::passwords::{Busy, Passwords};
+use crate::service::users::passwords::{Busy, Passwords};
 
 /// The `Via` header of `-proxy`. The certificate of such a connection is the proxy's, and gives its callers no rights.
 pub(crate) const VIA_PROXY: HeaderValue = HeaderValue::from_static("1.1 oxetcd");

@@ -21,7 +21,7 @@ use super::enrolled::{CertifiedStandby, EnrolledHost};
 use crate::http::reply::{self, Reply};
 use crate::http::{ApiState, Endpoint, ListenerOptions, Port, ServicePages, Source, v2};
 use crate::service::Service;
-use crate::service::hosts::{CATCH_UP_TIMEOUT, HostError};
+use crate::service::enrolment::hosts::{CATCH_UP_TIMEOUT, HostError};
 
 /// The limits of a connection that is not admitted.
 pub(in crate::http) const STRANGER_TIMEOUT: Duration = Duration::from_secs(10);

@@ -12,7 +12,7 @@ use super::caller::{self, Unidentified};
 use super::enrolled;
 use crate::http::{PeerNames, Port, Source};
 use crate::service::Service;
-use crate::service::passwords::Busy;
+use crate::service::users::passwords::Busy;
 use crate::service::v3::{AdminError, TokenUse};
 
 /// Returns the caller of a gRPC or gateway call with these headers: the user of a token, or else as for the v2 API.

@@ -15,8 +15,8 @@ use super::{ETCD_INDEX, JSON, Reply, ask_to_retry, number, whole};
 use crate::http::auth::denied::Denied;
 use crate::http::v2::json;
 use crate::service::Refused;
-use crate::service::hosts::HostError;
-use crate::service::records::RecordError;
+use crate::service::enrolment::hosts::HostError;
+use crate::service::rollouts::records::RecordError;
 
 /// Reports a request that the cluster did not carry out.
 pub(in crate::http) fn refused_message(refused: Refused) -> Reply {

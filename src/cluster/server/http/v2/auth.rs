@@ -11,7 +11,7 @@ use super::auth_requests::{PermissionsJson, UserRequest, role_change};
 use super::json;
 use crate::http::ApiState;
 use crate::http::reply::{self, Reply};
-use crate::service::passwords::Busy;
+use crate::service::users::passwords::Busy;
 
 /// An endpoint below `/v2/auth`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

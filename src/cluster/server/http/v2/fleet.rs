@@ -22,7 +22,7 @@ use crate::http::http1::body;
 use crate::http::reply::{self, Reply};
 use crate::http::{ApiState, Port, Source};
 use crate::service::OutputReader;
-use crate::service::hosts::{Application, HostError};
+use crate::service::enrolment::hosts::{Application, HostError};
 
 /// Returns the view. Without access control it is as open as the keys are.
 pub(crate) async fn view(api: &ApiState, caller: &Principal) -> Reply {

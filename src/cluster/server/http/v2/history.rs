@@ -23,7 +23,7 @@ use crate::http::reply::{self, Reply};
 use crate::http::{ApiState, Source};
 use crate::service::Refused;
 use crate::service::authorship::find_author_or_member;
-use crate::service::history::HistoryFailure;
+use crate::service::keys::history::HistoryFailure;
 
 /// The extension of a request at an address where the v2 API is off.
 #[derive(Clone)]

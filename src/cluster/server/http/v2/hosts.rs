@@ -22,7 +22,7 @@ use crate::http::http1::body;
 use crate::http::reply::{self, Reply};
 use crate::http::{ApiState, Source};
 use crate::service::authorship::AUTHOR;
-use crate::service::hosts::{Application, CATCH_UP_TIMEOUT, HostError};
+use crate::service::enrolment::hosts::{Application, CATCH_UP_TIMEOUT, HostError};
 use crate::service::unix_time;
 
 /// The size limit of a check-in, which needs no rights.

@@ -21,9 +21,9 @@ use crate::http::auth::own_host;
 use crate::http::http1::body::{self, Body};
 use crate::http::reply::{self, Reply};
 use crate::http::{ApiState, Source};
-use crate::service::drains::{DrainMode, await_primary_check};
-use crate::service::names::OwnHost;
-use crate::service::records::RecordError;
+use crate::service::enrolment::names::OwnHost;
+use crate::service::rollouts::drains::{DrainMode, await_primary_check};
+use crate::service::rollouts::records::RecordError;
 
 /// The size limit of a request, which may need no rights.
 const BODY_BYTES_MAX: usize = 64 << 10;

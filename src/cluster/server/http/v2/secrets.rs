@@ -6,7 +6,7 @@ use oxetcd_lifecycle::membership::replacement::{CurrentSecret, NextSecret};
 
 use crate::http::ApiState;
 use crate::http::reply::{self, Reply};
-use crate::service::hosts::HostError;
+use crate::service::enrolment::hosts::HostError;
 
 /// Lists the secrets of each member, by the ids of their CAs.
 pub(super) async fn list(api: &ApiState) -> Result<Reply, HostError> {

@@ -14,7 +14,7 @@ use oxetcd_fleet::site::{REFUSED_DIFF_PATH, SITES_PATH};
 use super::history::{check_keyspace, encode};
 use super::params::find_parameter;
 use crate::http::ApiState;
-use crate::service::history::HistoryFailure;
+use crate::service::keys::history::HistoryFailure;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SiteRoute<'a> {

@@ -4,7 +4,7 @@ use oxetcd_replication::consensus::Refused;
 use oxetcd_store::mvcc::Error;
 
 use super::V3Error;
-use crate::service::passwords::Busy;
+use crate::service::users::passwords::Busy;
 
 /// The failure of an administrative v3 call. Do not reword the messages that begin with
 /// `etcdserver:`, because clients compare them exactly.

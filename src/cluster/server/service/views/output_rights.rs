@@ -1,0 +1,89 @@
+//! Decides who may read the output of a hook's commands, which can quote a secret.
+
+use oxetcd_base::access::ranges::Permission;
+use oxetcd_base::access::{Principal, site_layout as layout};
+use oxetcd_base::api::Api;
+use oxetcd_fleet::rollout::Group;
+use oxetcd_store::Store;
+
+use crate::service::rollouts::rollout_rights::{
+    may_follow, may_read_all, may_read_drains, may_use_key,
+};
+
+/// A caller that asks for the state of hooks.
+#[derive(Clone, Copy)]
+pub(crate) struct OutputReader<'a> {
+    pub(crate) caller: &'a Principal,
+    /// Whether the request asks for output that may quote a secret.
+    pub(crate) has_asked: bool,
+}
+
+/// The hook that has printed an output.
+pub(super) struct OutputSource<'a> {
+    pub(in crate::service) group: &'a Group,
+    /// All keys that the hook watches.
+    pub(in crate::service) keys: &'a [String],
+    /// Whether the hook has `show-output: readers`.
+    pub(super) is_for_readers: bool,
+}
+
+impl OutputReader<'_> {
+    /// Returns whether the caller may know what the hook does, apart from its output.
+    pub(super) fn may_see_steps(self, store: &Store, source: &OutputSource<'_>) -> bool {
+        let may_follow = |key: &String| may_follow(store, self.caller, source.group.api, key);
+        may_read_drains(store, self.caller) || source.keys.iter().any(may_follow)
+    }
+
+    /// Returns whether the caller may read the hook's output, at least if it asks for that.
+    pub(super) fn has_permission(self, store: &Store, source: &OutputSource<'_>) -> bool {
+        may_read_drains(store, self.caller)
+            || self.reads_all_keys(store, source)
+                && (source.is_for_readers || self.applies(store, source.group))
+    }
+
+    /// Returns whether the response has the output of a failed step. Only a site's apply role must ask
+    /// for that of a service with secrets, because the logs of its CI jobs are widely read.
+    pub(super) fn gets_failure(self, store: &Store, source: &OutputSource<'_>) -> bool {
+        let needs_no_request = may_read_drains(store, self.caller)
+            || source.is_for_readers
+            || !source.may_have_secrets();
+        (self.has_asked || needs_no_request) && self.has_permission(store, source)
+    }
+
+    fn reads_all_keys(self, store: &Store, source: &OutputSource<'_>) -> bool {
+        let may_read =
+            |key: &String| may_read_all(store, self.caller, (source.group.api, key), true);
+        source.keys.iter().all(may_read)
+    }
+
+    /// Returns whether the caller may write the definition of a site's service, and so is root on its hosts.
+    fn applies(self, store: &Store, group: &Group) -> bool {
+        group.to_site().is_some_and(|site| {
+            let key = layout::hook_key(site, &group.hook);
+            may_use_key(store, self.caller, Permission::Write, Api::V2, &key)
+        })
+    }
+}
+
+impl OutputSource<'_> {
+    /// Returns false only for a site's service that lists no secret. Other hooks do not declare theirs.
+    pub(super) fn may_have_secrets(&self) -> bool {
+        self.group.to_site().is_none_or(|site| {
+            let prefix = layout::secrets_prefix(site, &self.group.hook);
+            self.keys.contains(&prefix)
+        })
+    }
+}
+
+/// Returns the identifier of the hook `name` that watches `keys`.
+pub(super) fn to_group(name: &str, api: Api, keys: &[String]) -> Group {
+    Group::new(api, keys.first().map_or("", String::as_str), name)
+}
+
+/// Masks the secrets of the site of `group`. A host knows only those of the service itself.
+pub(super) fn mask_secrets(store: &Store, group: &Group, output: &str) -> String {
+    match group.to_site() {
+        Some(site) => store.collect_site_secrets(site).mask(output),
+        None => output.to_owned(),
+    }
+}

@@ -30,7 +30,10 @@ type Arrows = BTreeMap<String, BTreeMap<String, String>>;
 
 /// The folders whose subfolders are rooms. Elsewhere, only the files must form no circle.
 const PARENTS_OF_ROOMS: &[&str] = &[
-    "src/cli/ctl/",
+    "src/cli/ctl/cluster/",
+    "src/cli/ctl/frame/",
+    "src/cli/ctl/host/",
+    "src/cli/ctl/keys/",
     "src/cluster/lifecycle/",
     "src/cluster/lifecycle/upstream/",
     "src/cluster/replication/",
@@ -57,11 +60,16 @@ const HOOK_FOLDERS: &[&str] = &[
     "status",
 ];
 
+/// The folders of `etcdctl`. Each may use only those after it.
+const CTL_FOLDERS: &[&str] = &[
+    "manual", "keys", "site", "host", "cluster", "hook", "change", "wait", "frame",
+];
+
 /// The files at which the messages and the state of older releases arrive or leave. Only they may call a converter in `compat`.
 const BOUNDARIES: &[&str] = &[
-    "src/cli/ctl/change/wait.rs",
-    "src/cli/ctl/rollout/applied_file.rs",
-    "src/cli/ctl/rollout/keys_poller.rs",
+    "src/cli/ctl/wait/change/mod.rs",
+    "src/cli/ctl/wait/applied_file.rs",
+    "src/cli/ctl/wait/keys_poller.rs",
     "src/cli/ctl/site/failure.rs",
     "src/common/rollout/verdict/keys/mod.rs",
     "src/common/rollout/coordinator/steps.rs",
@@ -93,6 +101,13 @@ fn each_folder_of_the_hooks_uses_only_those_after_it() {
     let agent = "src/hosts/agent/";
     let files = Modules::read(agent, &sources(agent)).arrows();
     report(&check_order(&files, "src/hosts/agent/hook/", HOOK_FOLDERS));
+}
+
+#[test]
+fn each_folder_of_ctl_uses_only_those_after_it() {
+    let ctl = "src/cli/ctl/";
+    let files = Modules::read(ctl, &sources(ctl)).arrows();
+    report(&check_order(&files, ctl, CTL_FOLDERS));
 }
 
 #[test]
@@ -278,7 +293,7 @@ fn check_order(files: &Arrows, parent: &str, order: &[&str]) -> Vec<String> {
     let mut complaints = Vec::new();
     let mut missing = BTreeSet::from_iter(order.iter().copied());
     for (from, targets) in files {
-        if !from.starts_with(parent) || *from == format!("{parent}mod.rs") {
+        if matches!(from.strip_prefix(parent), None | Some("mod.rs" | "lib.rs")) {
             continue;
         }
         let Some(position) = find_position(from) else {

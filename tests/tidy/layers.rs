@@ -103,7 +103,7 @@ const FORBIDDEN: &[(&str, &[&str], &str)] = &[
         "the command line calls the agent and the compiler of sites",
     ),
     (
-        "src/cli/ctl/review",
+        "src/cli/ctl/change/review",
         &["std::fs", "std::env", "std::process", "println!", "stderr"],
         "the check of a pull request must not touch the host that runs it",
     ),

@@ -3,8 +3,6 @@
 //! It runs no shell, so it misses what a variable or another script hides. It does look inside quotes, because
 //! they may hold the script of `sh -c`.
 
-use oxetcd_base::util::user_file::strip_comment;
-
 /// The options with which `systemctl` acts on the units of a user, a container, an image or another host.
 const OTHER_MANAGER_OPTIONS: [&str; 8] = [
     "--user",
@@ -58,6 +56,22 @@ pub fn list_called_units(command: &str, is_verb: impl Fn(&str) -> bool) -> Vec<S
         .filter(|operand| is_unit_name(operand))
         .map(|unit| unit.trim_end_matches(".service").to_owned())
         .collect()
+}
+
+/// Returns a line of a script without its comment. A `#` in quotes, or within a word, begins none.
+fn strip_comment(line: &str) -> &str {
+    let mut open_quote = None;
+    let mut previous = ' ';
+    for (at, letter) in line.char_indices() {
+        match (open_quote, letter) {
+            (None, '#') if previous.is_whitespace() => return &line[..at],
+            (None, '"' | '\'') => open_quote = Some(letter),
+            (Some(quote), _) if letter == quote => open_quote = None,
+            _ => {}
+        }
+        previous = letter;
+    }
+    line
 }
 
 impl<'c> UnitCall<'c> {
@@ -184,6 +198,8 @@ mod tests {
             ("systemctl restart a > log", "a"),
             ("systemctl restart a # and b", "a"),
             ("# first; systemctl restart a", ""),
+            ("sed -i 's/ #.*//' /etc/a && systemctl restart a", "a"),
+            ("echo \"it's #1\"; systemctl restart a # and b", "a"),
             ("systemctl restart \"a@$KEY\" b", "b"),
             ("systemctl restart a $(cat units)", "a"),
             ("systemctl status restart a", ""),

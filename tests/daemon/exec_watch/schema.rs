@@ -1,5 +1,6 @@
 //! One schema for hook files and cloud-configs.
 
+use oxetcd_base::util::user_file;
 use oxetcd_base::yaml::report::Report;
 use oxetcd_cloudinit::{Context, prepare};
 use oxetcd_hookfile::schema::file::parse;
@@ -64,6 +65,7 @@ fn spellings_of_one_hook_are_equal() {
         assert_eq!(hook(one), hook(other));
     }
     let saved = format!("\u{feff}{}", TWO_TEMPLATES.replace('\n', " # note\r\n"));
+    let saved = user_file::decode(saved).expect("text");
     assert_eq!(parse(&saved), parse(TWO_TEMPLATES));
     // Brackets in text are no nesting.
     let brackets = " {".repeat(500);

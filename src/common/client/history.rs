@@ -105,7 +105,6 @@ impl Client {
             Ok(page) => Ok(page
                 .is_secret
                 .unwrap_or_else(|| page.changes.iter().any(|change| change.is_secret))),
-            Err(HistoryError::Refused(ChangeRefusal::Unsupported)) => Ok(false),
             Err(HistoryError::Request(error)) if error.is_unsupported() => Ok(false),
             Err(error) => Err(error),
         }
@@ -182,7 +181,10 @@ fn parse<T: DeserializeOwned>(response: &Answer) -> Result<T, HistoryError> {
                 "{member} refuses the request with status {status}: let that proxy pass {HISTORY_PATH}, with bodies of this size"
             ))
         } else if error.is_unsupported() && !response.is_oxetcd {
-RecordError::Unsupported(format!("{member} is not oxetcd, so it has no diff, apply or history")) } else {
+            RecordError::Unsupported(format!(
+                "{member} is not oxetcd, so it has no diff, apply or history"
+            ))
+        } else {
             error
         })
     })

@@ -83,6 +83,11 @@ impl Client {
         parse_overview(&self.send(&Request::page("/v2/rollouts")).await?)
     }
 
+    /// Fails, with the remedy, unless the server is oxetcd and its cluster is recent enough for this release.
+    pub async fn check_cluster_support(&self) -> Result<(), RecordError> {
+        self.fetch_rollouts().await.map(drop)
+    }
+
     /// Fetches the records of this host. Linearizable.
     pub async fn fetch_own_records(&self) -> Result<OwnRecords, RecordError> {
         self.send_as_host(&Request::page("/v2/self")).await

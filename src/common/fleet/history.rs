@@ -10,7 +10,6 @@ use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use oxetcd_base::api::Api;
-use oxetcd_base::cluster::ClusterVersion;
 
 use crate::rollout::ChangeOutcome;
 
@@ -26,12 +25,8 @@ pub const APPLY_KEYS_MAX: usize = 20_000;
 /// The maximum total size of the full key paths and the values in one file for `etcdctl apply`.
 pub const APPLY_BYTES_MAX: usize = 4 << 20;
 
-/// The maximum total size of the full key paths and the values of a site. Below [`LARGE_SITES`],
-/// [`APPLY_BYTES_MAX`] applies instead.
+/// The maximum total size of the full key paths and the values of a site.
 pub const SITE_BYTES_MAX: usize = 16 << 20;
-
-/// The cluster version from which an apply may have [`SITE_BYTES_MAX`].
-pub const LARGE_SITES: ClusterVersion = ClusterVersion::V8;
 
 /// The refusal of a change of a [single key](WantedKeys::single_key) below cluster version 9.
 pub const SINGLE_KEY_UNSUPPORTED: &str = "--wait, --undo-on-failure and -m need cluster version 9 for a single key, so nothing was changed: \
@@ -325,13 +320,9 @@ pub struct TrackedKey {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "camelCase")]
 pub enum ChangeRefusal {
-    #[error(
-        "apply, undo and the history need cluster version 5: upgrade all members, then run etcdctl cluster-version raise"
-    )]
+    #[error("apply, undo and the history need cluster version 5")]
     Unsupported,
-    #[error(
-        "hooks from keys need cluster version 6: upgrade all members, run etcdctl cluster-version raise, and apply the hooks again"
-    )]
+    #[error("hooks from keys need cluster version 6")]
     NoProofs,
     /// A request for hook definitions was refused, because a connection to a member or between
     /// members lacks verified TLS. Holds a description of that connection.

@@ -58,9 +58,9 @@ pub struct SiteStatus {
     /// a restore. The undo of the next apply could retire those services.
     pub has_held_services: bool,
     pub cluster_version: u32,
-    /// The clients that are enrolled with their role `SITE.client.NAME`, by name. Members before release 0.8.0 send `None`.
-    pub clients: Option<BTreeMap<String, SiteClient>>,
-    /// The v3 URL of each member that has one. Members before release 0.9.0 send `None`.
+    /// The clients that are enrolled with their role `SITE.client.NAME`, by name.
+    pub clients: BTreeMap<String, SiteClient>,
+    /// The v3 URL of each member that has one. Members of 0.8.0 omit it.
     pub v3_urls: Option<BTreeMap<String, String>>,
 }
 

@@ -133,8 +133,8 @@ async fn apply(
     report: &mut ChangeReport,
 ) -> Result<(), Exit> {
     if keys.is_secret() {
-        // This request fails at a cluster that is too old to hide the values in its history.
-        session.client.fetch_rollouts().await?;
+        // An unsupported cluster might show the values in its history.
+        session.client.check_cluster_support().await?;
     }
 
     let mut queue = QueueWait::new(flags.now, limit);

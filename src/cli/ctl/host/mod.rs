@@ -162,7 +162,7 @@ fn lacks_valid_token(list: &HostList, name: &str) -> bool {
     };
 
     let is_invalid = |id: &String| {
-        let token = list.tokens.iter().flatten().find(|token| token.id == *id);
+        let token = list.tokens.iter().find(|token| token.id == *id);
         token.is_some_and(|token| !matches!(token.state, TokenState::Valid | TokenState::Unknown))
     };
     host.token.iter().chain(&host.later_tokens).all(is_invalid)

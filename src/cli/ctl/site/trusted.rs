@@ -83,9 +83,9 @@ impl Trusted {
         new.map(|(name, _)| to_safe_line(name.as_bytes())).collect()
     }
 
-    fn list_identities(&self) -> BTreeSet<(String, Option<String>)> {
+    fn list_identities(&self) -> BTreeSet<(String, String)> {
         let members = self.secrets.members.iter();
-        let members = members.map(|member| (member.name.clone(), Some(member.id.clone())));
+        let members = members.map(|member| (member.name.clone(), member.id.clone()));
         let hosts = self.list_admitted();
         let hosts = hosts.map(|host| (host.name.clone(), host.key_digest.clone()));
         members.chain(hosts).collect()

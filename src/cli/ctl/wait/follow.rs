@@ -88,8 +88,8 @@ impl AwaitedHooks {
         api: Api,
         prefixes: &[String],
     ) -> Result<Self, Exit> {
-        // This request fails at a cluster that is too old to record the outcome of a change.
-        session.client.fetch_rollouts().await?;
+        // An unsupported cluster might not record the outcome of the change.
+        session.client.check_cluster_support().await?;
         Self::discover(session, api, prefixes, false).await
     }
 

@@ -30,7 +30,7 @@ pub struct Verdict {
     /// The keys of the member's CAs; none if the worker is refused.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub cas: Vec<String>,
-    /// The proofs that the worker was given these CAs; none from a member of 0.2.0.
+    /// The proofs that the worker was given these CAs.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub endorsements: BTreeSet<String>,
     /// The reason for refusing the worker, or only its new token.
@@ -65,12 +65,11 @@ pub struct Issued {
 pub struct HostList {
     pub hosts: Vec<ListedHost>,
     pub revoked_tokens: Vec<String>,
-    /// None from a member of 0.2.0.
-    pub tokens: Option<Vec<ListedToken>>,
+    pub tokens: Vec<ListedToken>,
     /// The ids of the CAs whose secrets were dropped.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub dropped_cas: Vec<String>,
-    /// The digests of the keys whose hosts were revoked and then forgotten, in hex. Members before 0.8.0 send none.
+    /// The digests of the keys whose hosts were revoked and then forgotten, in hex.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub revoked_keys: Vec<String>,
 }
@@ -86,8 +85,8 @@ pub struct ListedHost {
     /// The ids of the CAs that it has.
     pub cas: Vec<String>,
     pub revoked: bool,
-    /// The digest of its key, in hex. A member of 0.2.0 sends neither this field nor the following ones.
-    pub key_digest: Option<String>,
+    /// The digest of its key, in hex.
+    pub key_digest: String,
     pub enrolled: Option<Timestamp>,
     pub last_used: Option<Timestamp>,
     pub expiry: Option<Timestamp>,
@@ -146,7 +145,7 @@ impl ListedHost {
             token: enrolment.token.map(|id| id.to_string()),
             cas: enrolment.cas.iter().map(ShortId::to_string).collect(),
             revoked: host.is_revoked,
-            key_digest: Some(enrolment.identity.key.to_hex()),
+            key_digest: enrolment.identity.key.to_hex(),
             enrolled: details.enrolled.and_then(to_timestamp),
             last_used: details.last_used.and_then(to_timestamp),
             expiry: details.expiry.and_then(to_timestamp),

@@ -4,9 +4,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tracing::info;
 
-use oxetcd_base::cluster::reconfiguration::{
-    ChangeError, LEARNERS_DEFAULT, MemberChange, parse_peer_urls,
-};
+use oxetcd_base::cluster::reconfiguration::{ChangeError, MemberChange, parse_peer_urls};
 use oxetcd_base::cluster::{MemberId, Permit, Refusal};
 use oxetcd_replication::consensus::ClusterChange;
 use oxetcd_replication::wal::draw_member;
@@ -24,8 +22,7 @@ enum ChangeJson {
         id: u64,
         peer_urls: Vec<String>,
         is_learner: bool,
-        /// Missing in the requests of 0.2.0.
-        learners_max: Option<u64>,
+        learners_max: u64,
     },
     Update {
         id: u64,
@@ -141,7 +138,7 @@ fn encode(change: &MemberChange) -> Vec<u8> {
             id: permit.id.get(),
             peer_urls: permit.peer_urls,
             is_learner: permit.is_learner,
-            learners_max: Some(learners_max),
+            learners_max,
         },
         MemberChange::Update(id, peer_urls) => ChangeJson::Update {
             id: id.get(),
@@ -174,7 +171,7 @@ fn decode(json: &[u8]) -> Result<MemberChange, Refusal> {
                 peer_urls: parse_peer_urls(&peer_urls)?,
                 is_learner,
             },
-            learners_max: learners_max.unwrap_or(LEARNERS_DEFAULT),
+            learners_max,
         },
         ChangeJson::Update { id, peer_urls } => {
             MemberChange::Update(to_id(id)?, parse_peer_urls(&peer_urls)?)

@@ -1,7 +1,7 @@
 // @ts-check
 // Masks the values of secret keys against onlookers. The user's role decides what the page can read.
 
-import { ApiError, send } from './api.js';
+import { send } from './api.js';
 import { element, setText } from './dom.js';
 import { fromText } from './v3/bytes.js';
 
@@ -34,10 +34,8 @@ async function requestMarks() {
   try {
     const { v2, v3 } = await (await send('secrets', { signal: AbortSignal.timeout(TIMEOUT) })).json();
     marks = { v2, v3: v3.map(fromText) };
-  } catch (error) {
-    // A worker may have passed the request to a member of an older release.
-    const isUnsupported = error instanceof ApiError && error.status === 404;
-    marks = isUnsupported ? marks ?? { v2: [], v3: [] } : null;
+  } catch {
+    marks = null;
   }
 }
 

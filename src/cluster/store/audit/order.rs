@@ -208,7 +208,7 @@ impl Store {
     ) -> Result<AuditRecord, ChangeRefusal> {
         if request.needs_version_6() && !self.accepts(Feature::SecretAndUndoneApplies) {
             return Err(ChangeRefusal::Invalid(String::from(
-                "secret keys and an undo by the cluster need cluster version 6: upgrade all members, then run etcdctl cluster-version raise",
+                "secret keys and an undo by the cluster need cluster version 6",
             )));
         }
 
@@ -273,7 +273,7 @@ impl Store {
         let &SecretKey { api, ref key } = secret;
         if !self.accepts(Feature::SecretKeys) {
             return Err(ChangeRefusal::Invalid(String::from(
-                "marking a key as secret needs cluster version 7: upgrade all members, then run etcdctl cluster-version raise",
+                "marking a key as secret needs cluster version 7",
             )));
         }
 

@@ -150,7 +150,7 @@ impl Store {
 
     fn check_site(&self, site: &str) -> Result<(), ChangeRefusal> {
         let reason = if !self.accepts(Feature::Sites) {
-            "sites need cluster version 7: upgrade all members, then run etcdctl cluster-version raise"
+            "sites need cluster version 7"
         } else if !self.is_secured() {
             "sites need access control and managed TLS: start the members with -tls managed"
         } else if !layout::is_valid_name(site) {

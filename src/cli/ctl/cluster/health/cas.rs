@@ -151,7 +151,7 @@ pub(super) async fn diagnose(session: &Session, survey: &Survey) -> Vec<Finding>
         findings.push(finding(Level::Ok, CHECK, text, ""));
     }
     findings.extend(expiries);
-    findings.extend(check_tokens(&hosts, &list.tokens.unwrap_or_default()));
+    findings.extend(check_tokens(&hosts, &list.tokens));
     findings
 }
 

@@ -45,9 +45,6 @@ pub(crate) async fn add(session: &Session, name: &str, matches: &ArgMatches) -> 
 
     let (role, ttl) = (args::text(matches, "role"), matches.get_one("ttl").copied());
     let list = host_api::list(session).await?;
-    if ttl.is_some() && list.tokens.is_none() {
-        return Err(host_api::outdated("--ttl"));
-    }
     files.mark_revoked(&list)?;
 
     let has_key = files.key.is_some() || list.get(name).is_none();
@@ -220,7 +217,7 @@ fn choose_key(
     let name = known.name.clone();
     let certified = files
         .read_certified_key()
-        .filter(|key| known.key_digest.is_none() || is_key_of(known, key));
+        .filter(|key| is_key_of(known, key));
     match files.key.or(certified) {
         _ if known.revoked => Err(Exit::refused(HostRefusal::Revoked(name).to_string())),
         // The operator may mean another person, and expect a key.
@@ -228,9 +225,6 @@ fn choose_key(
             "{}; to renew a client, leave out --role",
             HostRefusal::NameTaken(name)
         ))),
-        None if known.key_digest.is_none() => Err(host_api::outdated(
-            "a renewal without the files of the client",
-        )),
         key => Ok(key),
     }
 }

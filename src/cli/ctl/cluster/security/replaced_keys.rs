@@ -94,7 +94,7 @@ pub(super) fn read_public(path: &Path) -> io::Result<Option<P256Key>> {
 }
 
 pub(crate) fn is_key_of(host: &ListedHost, key: &P256Key) -> bool {
-    host.key_digest == Some(KeyId::from(key).to_hex())
+    host.key_digest == KeyId::from(key).to_hex()
 }
 
 pub(crate) fn is_revoked(list: &HostList, key: &P256Key) -> bool {

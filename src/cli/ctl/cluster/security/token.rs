@@ -145,7 +145,6 @@ pub(crate) fn read_secret(path: &Path) -> Result<Secret, Exit> {
 
 async fn list(session: &Session) -> Result<(), Exit> {
     let tokens = host_api::list(session).await?.tokens;
-    let tokens = tokens.ok_or_else(|| host_api::outdated("token list"))?;
     let text = host_print::format_tokens(&tokens);
     session
         .output
@@ -160,7 +159,7 @@ fn revoke(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     session::run(global, async |session| {
         host_api::send(session, Method::PUT, &format!("tokens/{id}/revoked"), None).await?;
         let list = host_api::list(session).await?;
-        let (mut hosts, mut tokens) = (list.hosts, list.tokens.iter().flatten());
+        let (mut hosts, mut tokens) = (list.hosts, list.tokens.iter());
         let is_known = tokens.any(|token| token.id == id && token.role.is_some())
             || hosts.iter().any(|host| host.token.as_ref() == Some(&id));
         // It is revoked all the same: a token can leak before its first use.

@@ -257,7 +257,7 @@ impl AcceptedClient<'_> {
             }
         }
 
-        for token in hosts.tokens.iter().flatten() {
+        for token in &hosts.tokens {
             let is_usable = matches!(token.state, TokenState::Valid | TokenState::Unknown);
             if is_usable && token.role.as_ref() == Some(role) {
                 return Some(format!(

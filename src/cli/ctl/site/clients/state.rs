@@ -202,16 +202,7 @@ fn find_near_expiry(name: &str, enrolled: &SiteClient) -> Option<Absence> {
 
 /// Returns the enrolment of the client `name`, if the cluster admits it.
 fn find_admitted<'s>(name: &str, status: &'s SiteStatus) -> Result<&'s SiteClient, Absence> {
-    let Some(clients) = &status.clients else {
-        return Err(Absence {
-            text: format!(
-                "a member before release 0.8.0 cannot tell whether the client {name} is enrolled; upgrade the members"
-            ),
-            remedy: None,
-        });
-    };
-
-    match clients.get(name) {
+    match status.clients.get(name) {
         Some(client) if client.is_revoked => Err(Absence {
             text: format!(
                 "the client {name} is revoked; remove its entry from `clients`, because a rebuilt cluster would accept it again"

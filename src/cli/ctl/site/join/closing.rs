@@ -66,7 +66,7 @@ pub(super) async fn list_clients(
     };
 
     let status = session.client.fetch_site_status(&header.name).await?;
-    let mut clients = status.clients.unwrap_or_default();
+    let mut clients = status.clients;
     clients.retain(|_, client| !client.is_revoked && !client.is_expired);
     Ok(clients.into_keys().collect())
 }

@@ -262,6 +262,5 @@ export class HostsView {
 function explain(error, what) {
   const status = error instanceof ApiError ? error.status : 0;
   if (status === 401 && what === 'hosts') return 'The reports of hosts need the role root. Log in as a user who has it.';
-  if (status === 404) return `The member that answered is of an older release, which knows no ${what}. Upgrade all members.`;
   return `The ${what} are unknown: ${messageOf(error).replace(/\.?$/, '.')}`;
 }

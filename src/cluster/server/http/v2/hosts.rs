@@ -244,7 +244,7 @@ async fn list(api: &ApiState) -> Reply {
     });
     reply::json_line(&HostList {
         hosts: listed.collect(),
-        tokens: Some(list_tokens(api, hosts.clone())),
+        tokens: list_tokens(api, hosts.clone()),
         dropped_cas: hosts.cas.dropped.iter().map(ShortId::to_string).collect(),
         revoked_keys: hosts.revoked_keys.iter().map(|key| key.to_hex()).collect(),
         revoked_tokens: hosts

@@ -374,10 +374,7 @@ pub(in crate::service) fn identify_sender(store: &Store, heard: &HeardReport) ->
     if let Some(host) = store.hosts().get(&report.name) {
         // With access control on, reject an unauthenticated report, because it was sent before this
         // host enrolled.
-        //
-        // `is_proven == None` counts as authenticated. Members of older releases authenticate the
-        // host, but do not set the field.
-        let is_own = is_open || heard.is_proven != Some(false);
+        let is_own = is_open || heard.is_proven == Some(true);
         let is_worker = host.is_valid_worker();
         let identity = Arc::new(host.enrolment.identity.clone());
         return (is_own && is_worker).then_some(Principal::Host(identity));

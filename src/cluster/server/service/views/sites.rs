@@ -65,7 +65,7 @@ fn survey(store: &Store, reports: &Reports, site: &str, cas: &[P256Key]) -> Site
         hosts: list_known_hosts(store),
         has_held_services: false,
         cluster_version: store.version().0,
-        clients: Some(list_clients(store, reports, site, cas)),
+        clients: list_clients(store, reports, site, cas),
         v3_urls: Some(list_v3_urls(store)),
     };
 

@@ -39,16 +39,8 @@ impl FirstRun {
                 .is_none_or(|time| now > time + PROBE_INTERVAL)
     }
 
-    pub(super) fn probed(
-        &mut self,
-        probe: Option<ServiceProbe>,
-        settings: &Settings,
-        now: Instant,
-    ) {
+    pub(super) fn probed(&mut self, probe: ServiceProbe, settings: &Settings, now: Instant) {
         self.probed_at = Some(now);
-        let Some(probe) = probe else {
-            return;
-        };
 
         let has_timed_out = probe.passes.is_none() && settings.definition.has_verify;
         if probe.passes == Some(true) || probe.is_announced {

@@ -273,9 +273,8 @@ impl Deployer {
         self.machine.retry();
     }
 
-    /// Records the result of [`Task::ProbeService`]. `probe` is `None` below cluster version 5,
-    /// where a first run never needs a turn.
-    pub fn probed(&mut self, probe: Option<ServiceProbe>, now: Instant) {
+    /// Records the result of [`Task::ProbeService`].
+    pub fn probed(&mut self, probe: ServiceProbe, now: Instant) {
         if self.repair.awaits_probe() {
             self.repair.probed(probe, self.machine.is_drained());
         } else {

@@ -51,12 +51,12 @@ impl Repair {
         self.phase == Some(RepairPhase::Probing)
     }
 
-    pub(super) fn probed(&mut self, probe: Option<ServiceProbe>, is_drained: bool) {
+    pub(super) fn probed(&mut self, probe: ServiceProbe, is_drained: bool) {
         let was_lost_at_start = std::mem::take(&mut self.began_without_files);
-        let is_down = probe.is_some_and(|probe| match probe.passes {
+        let is_down = match probe.passes {
             Some(passes) => !passes,
             None => was_lost_at_start && !probe.is_announced,
-        });
+        };
 
         // The command cannot disrupt a service that is already down, so run it without a turn,
         // unless the host is drained.

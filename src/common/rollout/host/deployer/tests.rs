@@ -417,7 +417,7 @@ fn lost_files_restart_only_a_service_that_is_down_on_a_host_that_is_not_drained(
             passes: Some(passes),
             is_announced: false,
         };
-        host.deployer.probed(Some(probe), host.now);
+        host.deployer.probed(probe, host.now);
         assert_eq!(matches!(host.next(), Task::Run(_)), restarts);
     }
 }

@@ -13,7 +13,7 @@ use oxetcd_base::proto::RangeRequest;
 use oxetcd_base::util::digest::digest;
 use oxetcd_base::yaml::read::read_first;
 use oxetcd_client::{Client, Get, HistoryError, RecordError};
-use oxetcd_fleet::history::{ChangeRefusal, HistoryPage, HistoryQuery};
+use oxetcd_fleet::history::{HistoryPage, HistoryQuery};
 use oxetcd_fleet::masking::Secrets;
 use oxetcd_hookfile::render::PrepareError;
 use oxetcd_hookfile::schema::path_item::PathKind;
@@ -229,11 +229,10 @@ async fn fetch_page(
     };
     match fetching.await.map_err(|_| unanswered("no response"))? {
         Ok(page) => Ok(Some(page)),
-        // This cluster has no marks, or a proxy lets only the keys pass.
-        Err(
-            HistoryError::Refused(ChangeRefusal::Unsupported)
-            | HistoryError::Request(RecordError::Unsupported(_) | RecordError::Refused(_)),
-        ) => Ok(None),
+        // The server is not oxetcd, or a proxy lets only the keys pass.
+        Err(HistoryError::Request(RecordError::Unsupported(_) | RecordError::Refused(_))) => {
+            Ok(None)
+        }
         Err(error) => Err(unanswered(&error.to_string())),
     }
 }

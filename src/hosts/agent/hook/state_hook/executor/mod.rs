@@ -191,7 +191,7 @@ impl Executor {
                 }
                 Task::ProbeService => {
                     let probe = Box::pin(probe_liveness(&mut self.applier)).await;
-                    self.deployer.probed(Some(probe), Instant::now());
+                    self.deployer.probed(probe, Instant::now());
                 }
 
                 Task::CompareFiles => self

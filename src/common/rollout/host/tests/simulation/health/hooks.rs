@@ -378,7 +378,7 @@ impl World {
                         is_announced: affected
                             .any(|instance| self.instances[instance].deadline.is_some()),
                     };
-                    self.hooks[id].deployer().probed(Some(probe), now);
+                    self.hooks[id].deployer().probed(probe, now);
                 }
                 Task::Wait(_) => return,
                 Task::Exit => return self.restart_hook(id),

@@ -328,7 +328,7 @@ impl World {
                         passes: Some(false),
                         is_announced: false,
                     };
-                    deployer.probed(Some(probe), now);
+                    deployer.probed(probe, now);
                 }
 
                 Task::TestVerify

@@ -68,17 +68,12 @@ def parse_options():
     add("--default-timers", type=int, default=0, metavar="FLEETS", help="how many use the default timers (default: 0)")
     add("--changes", type=int, help="begin no trial after this many changes in all (default: 30 without --seconds)")
     add("--seconds", type=int, help="begin no trial after this time")
-    add("--old-settings", action="store_true", help="use only the settings and commands of release 0.4.0")
     add("--keep", action="store_true", help="also keep the logs of fleets without an anomaly")
     add("scenarios", nargs="*", metavar="SCENARIO", help=f"run only these: {', '.join(scenarios)}")
     options = parser.parse_args()
 
     if unknown := [name for name in options.scenarios if name not in scenarios]:
         parser.error(f"there is no scenario {unknown[0]}; --help lists them")
-    if options.old_settings and any(GROUP_OF[scenarios[name]] == "settings" for name in options.scenarios):
-        parser.error("--old-settings excludes the scenarios of scenarios/settings.py")
-    if options.old_settings and options.sites:
-        parser.error("--old-settings excludes --sites")
     if max(options.fleets, options.sites) < 1:
         parser.error("--fleets or --sites must be at least 1")
     if os.geteuid() != 0:

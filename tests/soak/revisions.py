@@ -147,9 +147,6 @@ BAD_EDITS = {
     "failing prepare": lambda n: {"value": f"v{n}", "preparation": f"refused{n}", "defect": Defect(restarts=0)},
 }
 
-# The kinds of edit that release 0.4.0 does not support.
-NEW_EDITS = {"paths", "prune", "companion", "retirement", "value and prepare", "bad paths", "failing prepare"}
-
 
 def edit(revision, kind, number):
     return replace(revision, **(GOOD_EDITS | BAD_EDITS)[kind](number))

@@ -26,7 +26,7 @@ class Series:
         self.report = report
         self.is_over = is_over
         self.changes = Counter()
-        self.scenarios = enumerate(plan(seed, self.changes, options.scenarios, options.old_settings), 1)
+        self.scenarios = enumerate(plan(seed, self.changes, options.scenarios), 1)
         self.journal = None
 
     def run(self):
@@ -57,7 +57,7 @@ class Series:
     def run_trial(self, site):
         """Run the next scenario, and return whether it has passed."""
         number, scenario = next(self.scenarios)
-        trial = Trial(site, random.Random(f"{self.seed}/{number}"), self.options.old_settings)
+        trial = Trial(site, random.Random(f"{self.seed}/{number}"))
         began = time.monotonic()
         self.journal.timeline.clear()
         self.journal.note("trial", f"{number} {scenario.__name__}")
@@ -86,7 +86,5 @@ class Series:
         repeat = [f"tests/soak/run --seed {self.seed} --changes {max(self.changes.total(), 1)}"]
         if self.timers is DEFAULT:
             repeat.append("--default-timers 1")
-        if self.options.old_settings:
-            repeat.append("--old-settings")
         repeat += [scenario.__name__ for scenario in self.options.scenarios]
         return [*self.journal.timeline, f"log: {self.journal.path}", f"repeat: {' '.join(repeat)}"]

@@ -8,7 +8,7 @@ from dataclasses import replace
 from . import oracle
 from .findings import Anomaly, Finding, Stuck
 from .jobs import Job
-from .revisions import NEW_EDITS, SERVICES, edit
+from .revisions import SERVICES, edit
 
 
 class AnomalyFound(Exception):
@@ -16,10 +16,9 @@ class AnomalyFound(Exception):
 
 
 class Trial:
-    def __init__(self, site, random, has_old_settings):
+    def __init__(self, site, random):
         self.site = site
         self.random = random
-        self.excluded_edits = NEW_EDITS if has_old_settings else ()
         # The service that the scenario changes, unless it names another.
         self.service = random.choice(SERVICES)
         self.edits = []
@@ -34,7 +33,7 @@ class Trial:
         """Return a commit with one of these kinds of edit. It has all services of `base`, or else only that service."""
         service = service or self.service
         base = base or {service: self.site.current[service]}
-        kind = self.random.choice([kind for kind in kinds if kind not in self.excluded_edits])
+        kind = self.random.choice(kinds)
         self.edits.append(f"{service}: {kind}")
         return base | {service: edit(base[service], kind, next(self.site.numbers))}
 

@@ -32,7 +32,7 @@ def deal(weights, dice):
         yield from deck
 
 
-def plan(seed, changes, selected, has_old_settings):
+def plan(seed, changes, selected):
     """Yield scenarios without end. The caller counts the changes of each group in `changes`."""
     dice = random.Random(seed)
     if selected:
@@ -40,11 +40,8 @@ def plan(seed, changes, selected, has_old_settings):
 
     yield OPENINGS[seed % len(OPENINGS)]
     decks = {group: deal(weights, dice) for group, weights in GROUPS.items()}
-    if has_old_settings:
-        del decks["settings"]
-    else:
-        # Consecutive seeds continue with these in turn, so that a short run also uses each setting.
-        yield list(settings.WEIGHTS)[seed % len(settings.WEIGHTS)]
+    # Consecutive seeds continue with these in turn, so that a short run also uses each setting.
+    yield list(settings.WEIGHTS)[seed % len(settings.WEIGHTS)]
 
     while True:
         yield next(decks[min(decks, key=lambda group: changes[group])])

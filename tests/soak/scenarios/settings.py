@@ -1,4 +1,4 @@
-"""Owned paths, retirement, `prepare`, `after`, `min-healthy` and `etcdctl restart`. Release 0.4.0 has none of them."""
+"""Owned paths, retirement, `prepare`, `after`, `min-healthy` and `etcdctl restart`."""
 
 from dataclasses import replace
 

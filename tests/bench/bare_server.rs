@@ -32,7 +32,10 @@ async fn answer(_: Request<Incoming>) -> Result<Response<Full<Bytes>>, Infallibl
     headers.insert("x-etcd-index", HeaderValue::from(10017));
     headers.insert("x-raft-index", HeaderValue::from(10020));
     headers.insert("x-raft-term", HeaderValue::from(2));
-    headers.insert(SERVER, HeaderValue::from_static("oxetcd/0.1.0"));
+    headers.insert(
+        SERVER,
+        HeaderValue::from_static(concat!("oxetcd/", env!("CARGO_PKG_VERSION"))),
+    );
     headers.insert(
         "x-etcd-cluster-id",
         HeaderValue::from_static("4c6b504aa99a6ef9"),

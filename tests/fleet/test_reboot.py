@@ -192,7 +192,7 @@ def test_a_drain_names_what_it_could_not_withdraw(machines):
     announce(w1, "/services/new/w1").says("announcing")
     w1.start("lock", "--ignore-drain", "/locks/stays", "--", "sleep", "600")
     w1.wait_for_report("locks", "/locks/stays", "holding")
-    # As the processes of 0.1.0 write them, which neither report nor follow drains.
+    # These keys stand for programs that neither report nor follow drains.
     old = {"/services/old/w1": "up", "/services/old/w11": "up", "/locks/old/1": f"pid 1 0123 on {socket.gethostname()}"}
     for key, value in old.items():
         n1.host.ctl("set", key, value, "--ttl", "600")

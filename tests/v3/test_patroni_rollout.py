@@ -1,4 +1,4 @@
-"""A rolling restart of two Patroni whose hosts announce the primary, with only the hook keys of 0.2.0. Needs root."""
+"""A rolling restart of two Patroni whose hosts announce the primary. Needs root."""
 
 import json
 import os

@@ -9,7 +9,7 @@ use oxetcd_base::util::user_file;
 use super::args::variable;
 use crate::Exit;
 
-/// The file of the setting. `client.conf` cannot have it: earlier releases refuse unknown keys.
+/// The file of the setting. `client.conf` cannot have it, because 0.8.0 refuses unknown keys there.
 const FILE: &str = "/etc/etcd/default-api";
 
 /// The flags that have a variable in etcd's program.

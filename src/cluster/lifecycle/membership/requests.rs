@@ -17,7 +17,7 @@ use super::api::{self, Malformed};
 /// The most proofs in a request: one for each secret in a file, and one for a discovery token.
 const PROOFS_MAX: usize = SECRETS_MAX + 1;
 
-/// The bytes before the request to join of a host with `-tls`. Earlier releases refuse them as invalid.
+/// The bytes before the request to join of a host with `-tls`.
 const TLS_OFF: u8 = 128;
 const TLS_MANAGED: u8 = 129;
 

@@ -37,7 +37,7 @@ pub struct AnnouncerFacts {
     pub redundant: Option<bool>,
     #[serde(skip_serializing_if = "Not::not")]
     pub is_ephemeral: bool,
-    /// The state of the check `primary`, if the announcer has one. Releases before 0.8.0 omit it.
+    /// The state of the check `primary`, if the announcer has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub primary: Option<PrimaryFacts>,
     /// Whether the last health check failed, even if the key is still announced.

@@ -310,7 +310,7 @@ pub struct RefusedHost {
     pub role: Role,
     pub address: Option<String>,
     pub reason: String,
-    /// Whether this is a client. Its `role` is that of a worker, because releases before 0.8.0 know no other.
+    /// Whether this is a client. Its `role` is that of a worker, because [`Role`] has none for clients.
     #[serde(
         default,
         rename = "isClient",

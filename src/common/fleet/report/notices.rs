@@ -89,7 +89,7 @@ pub struct Drift {
     /// Whether the service has since restarted outside a turn, perhaps in order to load the lost edit.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub has_foreign_restart: bool,
-    /// Whether the turn that repaired the drift has restarted the service. Releases before 0.8.0 omit it.
+    /// Whether the turn that repaired the drift has restarted the service.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub has_caused_restart: bool,
     /// The saved copy of the edited file.

@@ -16,7 +16,7 @@ pub struct FailureCause {
     /// The time limit that has expired.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit_ms: Option<u64>,
-    /// The result of the last health check, in the steps `Health` and `Hold`. Releases before 0.8.0 omit it.
+    /// The result of the last health check, in the steps `Health` and `Hold`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub health: Option<HealthResult>,
 }

@@ -76,7 +76,7 @@ pub struct OrderQuery {
     #[serde(skip_serializing_if = "Not::not")]
     pub awaits_survey: bool,
     /// Whether the hook would give up a turn that it holds, in order to wait. Otherwise the holder of a
-    /// turn does not wait. Releases before 0.8.0 do not send it.
+    /// turn does not wait.
     #[serde(skip_serializing_if = "Not::not")]
     pub can_return_turn: bool,
     /// The direct predecessors in the hook's own process. No report is as recent as these stages.

@@ -41,7 +41,7 @@ pub struct HookProgress {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub inability: Option<String>,
     /// The store index of the keys whose last attempt has failed for a cause that cannot pass by
-    /// itself: a read-only disk. Releases before 0.8.0 omit and ignore it.
+    /// itself: a read-only disk.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub needs_repair_at: Option<u64>,
     /// The failing hook, such as a load balancer's, because of which the last attempt was postponed.

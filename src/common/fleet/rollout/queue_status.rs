@@ -229,7 +229,7 @@ pub struct TurnTerms {
 }
 
 /// The reason why a turn, a reboot or a drain must wait. It uses
-/// strings instead of an enum, so that older clients can display reasons that are added later.
+/// strings instead of an enum, so that a client can display a reason that it does not know.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ListedBlocker {

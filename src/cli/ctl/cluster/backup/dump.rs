@@ -2,8 +2,8 @@
 //!
 //! One JSON object with a flat list of nodes, sorted by key, one per line. A directory is in the list only if it
 //! is empty or has a TTL; other directories follow from the keys in them. With v3 keys or leases, the format is
-//! [`FORMAT_WITH_V3`], which earlier releases refuse instead of importing a part. The order of
-//! leased keys is a field beside `v3` with a format of its own, because releases that do not know it skip a field only there.
+//! [`FORMAT_WITH_V3`]. A reader refuses a format that it does not know, instead of importing a part. The order of
+//! leased keys is a field beside `v3` with a format of its own, because a reader skips an unknown field only there.
 //! A v2 value that is not UTF-8 is written like such a v3 value, and makes the format [`FORMAT_WITH_BYTES`].
 //! The marks of secret keys and the state of access control are further fields beside `v3`, and change no format.
 

@@ -39,8 +39,7 @@ impl UnconfirmedWithdrawal {
             (Some(_), _) if is_current => return Ok(None),
             (_, None) => return Ok(None),
             // Ask the cluster whether the hooks that watch the service's key have applied its
-            // removal. The announcer's report cannot tell, because it is stale or comes from an
-            // older release.
+            // removal. The announcer's report cannot tell, because it is stale or lacks that result.
             (_, Some(index)) => {
                 let api = service.api.unwrap_or_default();
                 match client

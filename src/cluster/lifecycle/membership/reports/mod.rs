@@ -100,9 +100,9 @@ enum Query {
     Reports(Vec<String>),
     /// The milliseconds since this instance of a host's daemon was heard, if it was.
     Instance(String, u64),
-    /// A notice that this member has changed reports of the hosts with these sorted names. From 0.4.0 on.
+    /// A notice that this member has changed reports of the hosts with these sorted names.
     Changed(String, Vec<String>),
-    /// The output of a failed step. From 0.4.0 on.
+    /// The output of a failed step.
     Output(FailureId),
 }
 

@@ -18,8 +18,7 @@
 //!   that serves the request has died.
 //!
 //! The second case applies only if every version of the key has a marker. An unmarked version could
-//! come from a client library or from a member of an older release. Both take the lock without
-//! rewriting the key.
+//! come from a client library, which takes the lock without rewriting the key.
 //!
 //! Each deletion is conditional on the key's `mod_revision`, so it fails if another request has
 //! written the key in the meantime.

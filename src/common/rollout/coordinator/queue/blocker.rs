@@ -22,8 +22,7 @@ pub(super) enum Prospect {
 /// The reason why a turn, a reboot or a drain must wait.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Blocker {
-    /// A reason such as a halt or another host's turn. Older clients understand only this kind of
-    /// reason.
+    /// A reason such as a halt or another host's turn.
     Obstacle(Obstacle),
     /// The waiting host has one of the last healthy instances of `service`, and so must not go down.
     LastInstance {

@@ -127,7 +127,7 @@ fn format_value(kind: Kind, text: &str) -> String {
     }
 }
 
-/// Formats a TOML string on one line, because release 0.4.0 may take a further line for a comment or a variable.
+/// Formats a TOML string on one line, so that no part of it looks like a comment or a variable.
 fn format_text(text: &str) -> String {
     if !text.contains('\n') {
         return Value::String(String::from(text)).to_string();

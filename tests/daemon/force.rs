@@ -215,16 +215,16 @@ fn force_new_cluster_is_refused_while_the_others_have_a_quorum() {
 #[test]
 fn force_new_cluster_accepts_the_copy_of_a_running_member() {
     let mut cluster = Cluster::start_with(3, &[QUICK_ELECTIONS]);
-    let mut copy = Cluster::prepare(1, &["-force-new-cluster"]);
+    let mut copy = Cluster::prepare(3, &["-force-new-cluster"]);
     cluster.wait_for(2, |member| has(member, "formed"));
     stop_last_of_three(&mut cluster);
-    let target = copy.directory().join("m0.etcd");
+    let target = copy.directory().join("m2.etcd");
     succeed(&cluster, &format!("cp -a m2.etcd '{}'", target.display()));
     cluster.members[2].start();
     cluster.wait_for(2, |member| has(member, "formed"));
 
-    copy.members[0].start();
-    copy.wait_for_size(0, 1);
-    copy.wait_for(0, |member| has(member, "formed"));
+    copy.members[2].start();
+    copy.wait_for_size(2, 1);
+    copy.wait_for(2, |member| has(member, "formed"));
     cluster.wait_for_size(2, 3);
 }

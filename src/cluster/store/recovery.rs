@@ -70,17 +70,14 @@ impl Store {
         };
         self.history = History::new(self.history.limits(), self.index);
 
-        if self.has_v3() {
-            let revision = self.skip_by_clock(self.revision(), now);
-            let revision = Revision::try_from(revision).unwrap_or(Revision::MAX);
-            self.v3.skip_to(revision);
-        }
+        let revision = self.skip_by_clock(self.revision(), now);
+        let revision = Revision::try_from(revision).unwrap_or(Revision::MAX);
+        self.v3.skip_to(revision);
 
         // Assume that the hosts in each rollout hold a turn until they report again. A host might
         // have begun a change after the recovered data was saved.
         let revision = self.keyspace().revision().unsigned_abs();
         self.records.recover(self.index, revision);
-        self.unmigrated_records.recover(self.index, revision);
         has_clock
     }
 

@@ -168,9 +168,11 @@ fn read_set_aside(
 fn continue_with_store(
     directory: DataDir,
     spec: MemberSpec,
-    store: Store,
+    mut store: Store,
     recovered: &Recovered,
 ) -> Result<PreparedMember, Failure> {
+    store.migrate();
+
     let last = recovered.entries.last().map(|entry| entry.index);
     let last = last.unwrap_or(recovered.snapshot.index);
     let before = SnapshotMeta {
@@ -214,20 +216,12 @@ pub(super) fn read_intact_store(
 /// Make an empty directory that of the only member of a new cluster, with the store of a backup that was made at
 /// `snapshot`. If it fails, the directory is as before.
 ///
+/// The variables of etcd 3 apply to the directory only if the store `is_of_etcd` or of a cluster that was formed with
+/// them, or if the directory is within one of etcd: otherwise they may be left over.
+///
 /// # Errors
 ///
 /// [`Failure::Directory`]: the directory is not empty; [`Failure::Other`]: it cannot be written.
-pub fn restore(
-    path: &Path,
-    spec: MemberSpec,
-    store: Store,
-    snapshot: &SnapshotMeta,
-) -> Result<ClusterId, Failure> {
-    restore_from(path, spec, store, snapshot, false, None)
-}
-
-/// Does the same as [`restore`]. The variables of etcd 3 apply to the directory only if the store `is_of_etcd` or of a
-/// cluster that was formed with them, or if the directory is within one of etcd: otherwise they may be left over.
 pub(crate) fn restore_from(
     path: &Path,
     spec: MemberSpec,
@@ -272,7 +266,6 @@ fn found_with_store(
     let cluster = draw_cluster()?;
     directory.set_cluster(cluster)?;
     let member = identify(&directory, spec.clone())?;
-    store.migrate();
     replace_members(&mut store, &member)?;
     store.record_recovery("restore", &member.name, wall_clock());
     if let Some(joint) = joint {

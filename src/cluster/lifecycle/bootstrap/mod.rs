@@ -70,7 +70,6 @@ use plan::{DataDirAction, LocalState, Plan, PlanError, Start, StartInputs, plan_
 
 pub use defragment::defragment;
 pub use discovery::token::TokenDirectory;
-pub use force_new_cluster::restore;
 pub(crate) use force_new_cluster::{replay, restore_from};
 pub use forced::{check_force, rearm_force, rearm_options};
 pub use heal::heal;

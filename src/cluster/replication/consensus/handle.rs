@@ -121,7 +121,8 @@ impl Handle {
     }
 
     /// Returns the author of the request that the current task is serving. Returns `None` if no
-    /// author is known, or if the cluster version has no audit log.
+    /// author is known, or if the cluster version has no audit log. That is so while a member migrates
+    /// data below version 5, whose log has no authors: it then proposes the raise and changes of members.
     #[inline]
     pub fn find_recordable_author(&self) -> Option<Author> {
         find_author().filter(|_| self.applied().store.check_audit_log().is_ok())

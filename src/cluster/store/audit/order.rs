@@ -6,7 +6,6 @@ use std::sync::Arc;
 use oxetcd_base::access::ranges::{KeyRange, Permission};
 use oxetcd_base::access::{Author, Principal};
 use oxetcd_base::api::Api;
-use oxetcd_base::cluster::ClusterVersion;
 use oxetcd_fleet::history::{
     AppliedChange, ApplyRequest, ByteString, ChangeRefusal, FILE_BYTES_MAX, KeyDiff,
     MESSAGE_BYTES_MAX, SecretKey, TrackedPrefix,
@@ -32,11 +31,6 @@ impl Store {
             return Err(ChangeRefusal::Unsupported);
         }
         Ok(())
-    }
-
-    /// Returns whether a log entry may contain [`ApplyRequest::after`].
-    pub fn has_exclusive_applies(&self) -> bool {
-        self.version >= ClusterVersion::V7
     }
 
     /// Returns the result of the command with this idempotency token, if it succeeded recently.

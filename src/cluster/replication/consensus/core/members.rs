@@ -381,7 +381,8 @@ impl Core {
     }
 
     /// Returns the author to record for a change: the operator who requested it, or this leader if
-    /// the change is automatic. Returns `None` if the cluster version has no audit log.
+    /// the change is automatic. Returns `None` while the members migrate data below cluster version 5,
+    /// which has no audit log. They still admit and remove members then.
     fn find_change_author(&self, change: &ClusterChange, now: Duration) -> Option<Author> {
         self.applier
             .with_store(|store| store.check_audit_log().ok())?;

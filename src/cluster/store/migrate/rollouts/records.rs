@@ -2,8 +2,6 @@
 
 use imbl::OrdMap;
 
-use oxetcd_base::api::Api;
-
 use super::limits::{RECORDS_MAX, ROLLOUTS_OF_HOST_MAX, check_drain, check_step};
 use super::messages::{Cause, Change, Group, Refusal, Request, RolloutStep, Verdict};
 use super::{HostAbsence, QueuedReboot, Rollout};
@@ -91,29 +89,6 @@ impl Records {
             self.revision = next;
         }
         Ok(Verdict::Accepted)
-    }
-
-    /// Prepares for the hosts of a lost history, after a restore or a recovery has skipped to this index and revision.
-    pub(crate) fn recover(&mut self, v2_index: u64, v3_revision: u64) {
-        // Unused records must keep their first revision, which leaves them out of snapshots.
-        if !self.is_used() {
-            return;
-        }
-
-        // Skip the revisions of the lost history, as `FleetState::recover` does. No log entry calls this function,
-        // so releases may differ here.
-        self.revision = self.revision.saturating_add(1).max(v2_index);
-        self.removed = self.revision;
-        self.drained = self.revision;
-
-        for (group, mut rollout) in self.rollouts.clone() {
-            let index = match group.api {
-                Api::V2 => v2_index,
-                Api::V3 => v3_revision,
-            };
-            rollout.recover(index, self.revision);
-            self.rollouts.insert(group, rollout);
-        }
     }
 
     /// Returns whether a host has any record.

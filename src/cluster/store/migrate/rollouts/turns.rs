@@ -237,21 +237,6 @@ impl Rollout {
         is_meant
     }
 
-    /// Gives each host that is not released a turn, which its next step returns unless it is changing or broken. Moves the halt
-    /// to just before `index`, so that no lost state passes for a later one and ends it.
-    pub(super) fn recover(&mut self, index: u64, revision: u64) {
-        if let Some(halt) = self.halt.as_mut().filter(|halt| halt.ended.is_none()) {
-            halt.view.index = index.saturating_sub(1);
-        }
-        for (name, mut own) in self.hosts.clone() {
-            own.reclaim_turn(revision);
-            own.revision = revision;
-            own.holder = None;
-            own.standing.leave_queue();
-            self.hosts.insert(name, own);
-        }
-    }
-
     pub(super) fn others<'a>(
         &'a self,
         host: &'a str,

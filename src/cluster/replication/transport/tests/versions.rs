@@ -62,8 +62,7 @@ async fn start_peer(version: Option<u32>) -> (Member, UnboundedReceiver<bool>) {
 
 #[tokio::test]
 async fn a_peer_below_version_9_is_named_with_the_remedy() {
-    let too_old = "m2 runs a release before 0.8.0, which is not supported: stop all members, upgrade them, and start \
-                   them again";
+    let too_old = "m2 runs a release before 0.8.0, which is not supported: upgrade it";
     for (version, expected) in [
         (None, Err(too_old.to_owned())),
         (Some(8), Err(too_old.to_owned())),

@@ -353,7 +353,11 @@ def test_an_unchanged_site_restarts_nothing_and_takes_its_next_change(programs, 
 def test_a_site_remembers_its_history_and_which_paths_it_has_created(programs, processes, release):
     site = open_site(programs, processes, RELEASES[release])
     recorded = json.loads((processes.folder / "history.json").read_text())
-    assert narrow(json.loads(site.member.ctl("-o", "json", "history")), recorded) == recorded
+    history = json.loads(site.member.ctl("-o", "json", "history"))
+    if release != "0.8.0":
+        # The migration has added its raise.
+        assert history["changes"].pop(0)["action"] == "cluster-version raise"
+    assert narrow(history, recorded) == recorded
 
     site.write_groups({"web": {"hosts": WORKERS}})
     shutil.rmtree(site.path / "services")

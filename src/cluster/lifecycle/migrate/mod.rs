@@ -7,7 +7,7 @@
 //!    members stop at different entries, and cannot know whether their last ones are committed.
 //! 5. [`complete`] writes a snapshot, so that no later start needs the old rules.
 //!
-//! No file records the progress. Each start reads it from the snapshot and the log, so a crash only repeats a step.
+//! Each start reads the progress from the snapshot and the log, so a crash only repeats a step.
 
 pub(crate) mod first_release;
 mod raise;
@@ -20,6 +20,7 @@ use oxetcd_replication::wal::data_dir::CopyError;
 use oxetcd_replication::wal::{DataDir, Entry};
 use oxetcd_store::Store;
 use oxetcd_system::host::{Failure, systemd};
+use oxetcd_system::net::tls::Connector;
 
 use crate::bootstrap::replay;
 use crate::membership::Administration;
@@ -28,7 +29,8 @@ const TARGET: ClusterVersion = ClusterVersion::OLDEST_SERVED;
 
 /// Copies the member's data, unless `store` or the `entries` after it have reached the target version.
 ///
-/// Until then each start renews the copy, because the operator may have gone back to the old release in between.
+/// The first copy is kept until an old release has run on the directory again. Waiting members elect a leader and commit
+/// entries, so a later copy would not fit the copies of the other members.
 ///
 /// # Errors
 ///
@@ -38,12 +40,11 @@ pub(crate) fn keep_copy(
     store: &Store,
     entries: &[Entry],
 ) -> Result<(), Failure> {
-    if is_raised(store, entries) {
+    if store.version() >= TARGET {
         return Ok(());
     }
 
-    report("copying the data");
-    let copy = directory.copy_member().map_err(|error| {
+    let explain = |error: CopyError| {
         let remedy = match error {
             CopyError::NoSpace { .. } => "; free some space, and start again",
             CopyError::Storage(_) | CopyError::Io(_) => "",
@@ -52,16 +53,20 @@ pub(crate) fn keep_copy(
             "cannot migrate {} to cluster version {TARGET}: {error}. The data is unchanged{remedy}",
             directory.path().display()
         ))
-    })?;
-    info!(path = %copy.display(), "data copied before its migration; delete the copy once the cluster is healthy");
-    Ok(())
+    };
+    if !directory.has_copy() {
+        if is_raised_by(store, entries) {
+            return Ok(());
+        }
+
+        report("copying the data");
+        let copy = directory.copy_member().map_err(explain)?;
+        info!(path = %copy.display(), "data copied before its migration; delete the copy once the cluster is healthy");
+    }
+    directory.extend_copy().map_err(explain)
 }
 
-fn is_raised(store: &Store, entries: &[Entry]) -> bool {
-    if store.version() >= TARGET {
-        return true;
-    }
-
+fn is_raised_by(store: &Store, entries: &[Entry]) -> bool {
     // Replay the log instead of searching it, because the store may have refused a raise. Ignore an entry that cannot be
     // read, since the member reports it when it gets there.
     let mut replayed = store.clone();
@@ -75,10 +80,10 @@ pub fn is_needed(handle: &Handle) -> bool {
 }
 
 /// Completes the migration of a running member that has replayed its log. Waits for the other members without a time
-/// limit. `has_copy` says whether the member has a copy of its old data.
-pub async fn complete(administration: &Administration, has_copy: bool) {
+/// limit. `pages` connects to their peer ports, and `has_copy` says whether the member has a copy of its old data.
+pub async fn complete(administration: &Administration, pages: &Connector, has_copy: bool) {
     let handle = &administration.handle;
-    raise::run(administration, has_copy).await;
+    raise::run(administration, pages, has_copy).await;
 
     // The leader may have sent a snapshot of the target version meanwhile.
     if !is_needed(handle) {

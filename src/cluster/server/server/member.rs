@@ -207,6 +207,7 @@ impl Member {
         let migrating = migrate_data(
             handle.clone(),
             administration.clone(),
+            access.pages.clone(),
             needed_index,
             directory.has_copy(),
         );
@@ -444,12 +445,13 @@ impl Member {
 async fn migrate_data(
     handle: Handle,
     administration: Administration,
+    pages: Connector,
     needed_index: u64,
     has_copy: bool,
 ) {
     if migrate::is_needed(&handle) {
         wait_until_applied(&handle, needed_index).await;
-        migrate::complete(&administration, has_copy).await;
+        migrate::complete(&administration, &pages, has_copy).await;
     }
 }
 

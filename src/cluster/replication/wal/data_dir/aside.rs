@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 
 use tracing::warn;
 
+use super::copy;
 use crate::wal::error::StorageError;
 use crate::wal::identity::credentials::{KEY_FILE, KEY_FILE_COPY};
 use crate::wal::identity::{MEMBER_FILE, MEMBER_FILE_COPY};
@@ -25,7 +26,9 @@ const PREFIX: &str = "aside-";
 const PARTIAL: &str = ".partial";
 
 /// The files and folders that are set aside. The member file is last: until then the data directory belongs to the member.
-const NAMES: [&str; 6] = [
+const NAMES: [&str; 8] = [
+    copy::FOLDER,
+    copy::PARTIAL_FOLDER,
     segment::FOLDER,
     snapshot::FOLDER,
     KEY_FILE,

@@ -1,17 +1,18 @@
 //! The copy of a member's files that is kept before a migration. It is a complete data directory, and lies within the
 //! original one, because the directory above may belong to another user.
 
-use std::fs::{self, DirBuilder, File};
-use std::io::{self, ErrorKind};
+use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use super::notes::{NOTE_FILES, TAKEOVER_FILE};
 use super::{DEFAULTS_FILE, DataDir, ETCD3_MARKER};
 use crate::wal::disk::Disk;
+use crate::wal::disk::real_disk::RealDisk;
 use crate::wal::error::StorageError;
 use crate::wal::identity::credentials::{KEY_FILE, KEY_FILE_COPY};
-use crate::wal::identity::{MEMBER_FILE, MEMBER_FILE_COPY};
+use crate::wal::identity::{Identity, MEMBER_FILE, MEMBER_FILE_COPY};
 use crate::wal::log::segment;
 use crate::wal::snapshot;
 
@@ -20,6 +21,10 @@ pub(super) const FOLDER: &str = "before-version-9";
 
 /// The name of that folder while it is written or removed.
 pub(super) const PARTIAL_FOLDER: &str = "before-version-9.partial";
+
+/// The file in the copy with the number of this release's last start. Every release counts its starts in the member
+/// file, so a higher number there shows that an old release has run since.
+const LAST_START_FILE: &str = "last-start";
 
 /// The files beside the log and the snapshots that belong to the copy, in addition to [`NOTE_FILES`].
 const MEMBER_FILES: [&str; 7] = [
@@ -48,9 +53,40 @@ pub enum CopyError {
 }
 
 impl DataDir {
-    /// Returns whether the directory has a complete copy from [`DataDir::copy_member`].
+    /// Returns whether the directory has a copy of this member, and every start since the copy was announced by
+    /// [`DataDir::extend_copy`].
     pub fn has_copy(&self) -> bool {
-        self.path().join(FOLDER).is_dir()
+        let folder = self.path().join(FOLDER);
+        let copied = Identity::peek(&RealDisk::new(&folder));
+        let last_start = fs::read_to_string(folder.join(LAST_START_FILE)).unwrap_or_default();
+
+        match (self.identity(), copied, last_start.trim().parse::<u64>()) {
+            (Some(own), Some(copied), Ok(last_start)) => {
+                own.id == copied.id && own.boots <= last_start
+            }
+            _ => false,
+        }
+    }
+
+    /// Records durably that the copy stays valid through the next [`DataDir::boot`].
+    ///
+    /// # Errors
+    ///
+    /// [`CopyError::Storage`], [`CopyError::Io`]: the directory has no member or no copy, or the disk failed.
+    pub fn extend_copy(&self) -> Result<(), CopyError> {
+        let identity = self.require_identity("a copy without a member")?;
+        let line = format!("{:020}\n", identity.boots.saturating_add(1));
+        let folder = self.path().join(FOLDER);
+
+        // Overwrite a line of fixed length, so that a crash leaves no empty file, and a full disk is no obstacle.
+        let mut file = OpenOptions::new()
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(folder.join(LAST_START_FILE))?;
+        file.write_all(line.as_bytes())?;
+        file.sync_all()?;
+        Ok(sync(&folder)?)
     }
 
     /// Copies the member's files durably, in place of an earlier copy. Returns the folder with the copy. Nothing may
@@ -66,7 +102,7 @@ impl DataDir {
 
         // Rename an earlier copy before removing it, so that a crash leaves no incomplete one under the final name.
         remove_folder(&partial)?;
-        if self.has_copy() {
+        if folder.is_dir() {
             fs::rename(&folder, &partial)?;
             sync(directory)?;
             remove_folder(&partial)?;

@@ -47,7 +47,7 @@ pub(crate) use ops::server_metrics::ServerMetrics;
 pub(crate) use port::Port;
 pub(crate) use route::clean;
 pub(crate) use standby::StandbyPages;
-pub(crate) use starting::starting;
+pub(crate) use starting::{migrating, starting};
 
 pub(crate) use auth::audience::Audience;
 pub(crate) use conn::listener::ListenerOptions;

@@ -1,9 +1,11 @@
-//! The handler of the monitoring port before there is a member or a standby.
+//! The handlers of the monitoring port and of the unix socket before a member or a standby serves.
 
 use std::sync::Arc;
 
 use hyper::Request;
 use hyper::body::Incoming;
+
+use oxetcd_base::cluster::Refusal;
 
 use super::ops::health::Check;
 use super::ops::monitoring::{self, MonitoringRoute};
@@ -16,6 +18,17 @@ pub(crate) fn starting(policy: ConnectionPolicy) -> Endpoint {
     Endpoint::Service(
         Arc::new(policy),
         Arc::new(move |_, request| Box::pin(handle(shared.clone(), request))),
+    )
+}
+
+/// Returns the endpoint that refuses every request, because the member migrates its data.
+pub(crate) fn migrating(policy: ConnectionPolicy) -> Endpoint {
+    Endpoint::Service(
+        Arc::new(policy),
+        Arc::new(|_, _| {
+            let response = reply::refused_change(&Refusal::migrating(), "", 0);
+            Box::pin(async { response })
+        }),
     )
 }
 

@@ -179,7 +179,7 @@ impl Server {
                 started = &mut starting => started?,
                 () = tls.access.port.joining() => {
                     // Open the peer port now, because the leader checks that a host responds before admitting it.
-                    peer.show(Endpoint::joining(connection_policy(&config, &metrics, stopped)))?;
+                    peer.show(Endpoint::joining(connection_policy(&config, &metrics, stopped.clone())))?;
                     starting.await?
                 }
             }
@@ -208,6 +208,12 @@ impl Server {
 
         match started {
             Started::Member(prepared) => {
+                // A member with a valid copy migrates, and may wait for the other members without a time limit.
+                if prepared.directory.has_copy() {
+                    let policy = connection_policy(&server.config, &server.metrics, stopped);
+                    server.client.show_at_socket(http::migrating(policy))?;
+                }
+
                 let mut member = server.start_member(*prepared)?;
                 if let Some(takeover) = &server.takeover {
                     member.follow_takeover(takeover.subscribe());

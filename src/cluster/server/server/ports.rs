@@ -11,7 +11,7 @@ use socket2::SockRef;
 use tokio::net::{TcpListener, TcpSocket, UnixListener, lookup_host};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 use tracing::{info, warn};
 
 use oxetcd_base::cluster::Address;
@@ -35,6 +35,8 @@ pub(crate) struct Port {
     /// The listener for `-unix-socket`, which serves the same API as the TCP listeners. `show`
     /// takes it from this field when the port starts accepting connections.
     socket: Option<std::os::unix::net::UnixListener>,
+    /// The task that serves `socket` until the port opens.
+    early_serving: JoinSet<()>,
     /// The extra sockets bound for `-v3-addr`, held here until the port opens.
     v3_sockets: Vec<TcpSocket>,
     /// The addresses of the listeners that answer `/version` in the v3 format.
@@ -147,6 +149,7 @@ impl Port {
             runtime,
             protocols,
             socket: None,
+            early_serving: JoinSet::new(),
             v3_sockets: Vec::new(),
             v3_listeners: Vec::new(),
             plain_listeners: Vec::new(),
@@ -327,6 +330,27 @@ impl Port {
         Self { socket, ..self }
     }
 
+    /// Serves `endpoint` at the unix socket until the port opens. Otherwise its clients wait in the accept queue.
+    ///
+    /// # Errors
+    ///
+    /// [`PortError::Open`]: the socket cannot be used.
+    pub(super) fn show_at_socket(&mut self, endpoint: Endpoint) -> Result<(), PortError> {
+        let Some(socket) = &self.socket else {
+            return Ok(());
+        };
+
+        let _runtime_guard = self.runtime.enter();
+        let socket = socket.try_clone().and_then(UnixListener::from_std);
+        let socket = socket.map_err(describe_socket_error)?;
+        let budget = self.budget.clone();
+        self.early_serving.spawn(async move {
+            let (_endpoint_sender, endpoints) = watch::channel(endpoint);
+            http::serve_unix(socket, endpoints, budget, ListenerOptions::default()).await;
+        });
+        Ok(())
+    }
+
     /// Returns the advertised URL. Port 0 is replaced by the port that the kernel assigned.
     ///
     /// # Errors
@@ -355,6 +379,7 @@ impl Port {
             return Ok(());
         }
 
+        self.early_serving.abort_all();
         let _runtime_guard = self.runtime.enter();
         let mut listeners = match std::mem::replace(&mut self.state, State::Failed) {
             State::Reserved(sockets) => {
@@ -374,10 +399,7 @@ impl Port {
 
         let (endpoint_sender, endpoints) = watch::channel(endpoint);
         let socket = self.socket.take().map(UnixListener::from_std).transpose();
-        let socket = socket.map_err(|error| PortError::Open {
-            at: "-unix-socket".to_owned(),
-            error,
-        })?;
+        let socket = socket.map_err(describe_socket_error)?;
 
         let protocols = self.protocols.clone();
         let budget = self.budget.clone();
@@ -431,6 +453,13 @@ impl Port {
             // Ignore a join error, because the port is closed even if the task panicked.
             let _ = serving.await;
         }
+    }
+}
+
+fn describe_socket_error(error: io::Error) -> PortError {
+    PortError::Open {
+        at: "-unix-socket".to_owned(),
+        error,
     }
 }
 

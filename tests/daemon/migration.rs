@@ -2,17 +2,19 @@
 //! afterwards.
 
 use std::fs;
-use std::io::ErrorKind;
+use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
-use std::os::unix::net::UnixDatagram;
+use std::os::unix::net::{UnixDatagram, UnixStream};
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use oxetcd_replication::wal::DataDir;
 use oxetcd_testing::process::isolated;
 
 use crate::cluster::{Member, TIMEOUT, exited_with};
+use crate::etcdctl::at;
 use crate::releases::{Fixture, Release, WITH_V3, assert_v3_whole};
 
 const VERSION_4: Release = WITH_V3[1];
@@ -45,6 +47,8 @@ fn the_old_data_is_kept_as_a_private_data_directory() {
         .expect("a copy")
         .permissions();
     assert_eq!(permissions.mode() & 0o777, 0o700);
+    let client = fixture.cluster.members[0].client;
+    at(client, "history", 0, "cluster-version raise");
 
     // Go back to the copy, which lacks what was written since.
     fixture.cluster.members[0].set("/later", "1");
@@ -134,6 +138,93 @@ fn a_member_names_whom_it_waits_for_and_serves_with_a_majority() {
     fixture.cluster.members[1].start();
     fixture.assert_whole(1);
     assert_eq!(read_snapshot_version(&fixture, "m1.etcd"), 9);
+}
+
+/// Starts the first member alone, and returns once it waits for the others.
+fn start_waiting(fixture: &mut Fixture) {
+    let count = |member: &Member| member.log().matches("waiting for m1, m2").count();
+    let before = count(&fixture.cluster.members[0]);
+    fixture.cluster.members[0].start();
+    fixture.cluster.wait_for(0, |member| count(member) > before);
+}
+
+#[test]
+fn the_first_copy_is_kept_until_an_old_release_has_run() {
+    let mut fixture = Fixture::new(VERSION_8, "cluster", 4);
+    start_waiting(&mut fixture);
+    fixture.cluster.members[0].kill();
+    let first = fixture.shell(&format!("cat {COPY}/member"));
+
+    for _ in 0..2 {
+        start_waiting(&mut fixture);
+        fixture.cluster.members[0].kill();
+        assert_eq!(fixture.shell(&format!("cat {COPY}/member")), first);
+    }
+
+    // Count a start as every release does.
+    let mut directory = DataDir::open(&fixture.path("m0.etcd")).expect("a directory");
+    directory.boot().expect("counted");
+    drop(directory);
+    let latest = fixture.shell("cat m0.etcd/member");
+    assert_ne!(latest, first);
+
+    start_waiting(&mut fixture);
+    assert_eq!(fixture.shell(&format!("cat {COPY}/member")), latest);
+}
+
+#[test]
+fn the_copy_is_set_aside_with_its_member() {
+    let mut fixture = Fixture::new(VERSION_8, "single", 1);
+    fixture.restart_whole();
+    fixture.cluster.members[0].kill();
+
+    fixture.cluster.members[0].add_argument("-force");
+    fixture.cluster.members[0].start();
+    fixture.cluster.wait_for(0, Member::serves);
+    assert!(!fixture.path(COPY).exists());
+    let aside = "m0.etcd/aside-1/before-version-9";
+    assert_eq!(read_snapshot_version(&fixture, aside), 8);
+}
+
+#[test]
+fn the_copy_of_another_member_does_not_count() {
+    let mut fixture = Fixture::new(VERSION_8, "cluster", 4);
+    start_waiting(&mut fixture);
+    fixture.cluster.members[0].kill();
+    let has_copy = |name| {
+        let directory = DataDir::open(&fixture.path(name));
+        directory.expect("a directory").has_copy()
+    };
+    assert!(has_copy("m0.etcd"));
+
+    fixture.shell(&format!("cp -a {COPY} m1.etcd/"));
+    assert!(!has_copy("m1.etcd"));
+}
+
+#[test]
+fn the_unix_socket_of_a_waiting_member_refuses_requests() {
+    let mut fixture = Fixture::new(VERSION_8, "cluster", 4);
+    let path = fixture.path("m0.sock");
+    fixture.cluster.members[0].add_argument(&format!("-unix-socket={}", path.display()));
+    let request_version = || {
+        let mut stream = UnixStream::connect(&path).expect("connected");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
+        let request = b"GET /version HTTP/1.1\r\nHost: m0\r\nConnection: close\r\n\r\n";
+        stream.write_all(request).expect("sent");
+        let mut response = String::new();
+        stream.read_to_string(&mut response).expect("a response");
+        response
+    };
+
+    start_waiting(&mut fixture);
+    let refusal = request_version();
+    assert!(refusal.starts_with("HTTP/1.1 503"), "{refusal}");
+    assert!(refusal.contains("migrat"), "{refusal}");
+
+    fixture.cluster.members[1].start();
+    fixture.assert_whole(0);
+    let response = request_version();
+    assert!(response.starts_with("HTTP/1.1 200"), "{response}");
 }
 
 /// Returns whether the member is killed before it serves.

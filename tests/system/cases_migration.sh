@@ -80,8 +80,8 @@ scenario_migrated_site_raise() {
     guide "$host" upgrade/back >/dev/null 2>&1
   done
   for host in h1 h2 h3; do
-    host_run "$host" 'set -e; mv /var/lib/etcd/before-version-9 /var/lib/copy; rm -r /var/lib/etcd; mv /var/lib/copy /var/lib/etcd
-      systemctl start --no-block etcd'
+    guide "$host" upgrade/copy >/dev/null
+    host_run "$host" systemctl start --no-block etcd
   done
   within 120 shop_run 'etcdctl cluster-health; etcdctl status .'
   is 8 host_run h1 etcdctl cluster-version

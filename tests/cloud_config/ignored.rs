@@ -311,26 +311,3 @@ fn a_document_that_loses_its_cluster_is_refused() {
         );
     }
 }
-
-#[test]
-fn a_hook_whose_user_is_indented_too_far_is_skipped_alone() {
-    let host = Host::new(&case(""));
-    let document = "#cloud-config
-coreos:
-  hooks:
-    - {name: good, key: /a, command: date}
-    - name: bad
-      key: /a
-      command: |
-        date
-        user: nobody
-";
-    let output = run(&host, document, &[]);
-    assert_eq!(output.status.code(), Some(3), "{output:?}");
-    assert!(
-        stderr_of(&output).contains("does not set `user`"),
-        "{output:?}"
-    );
-    assert!(host.path("/etc/etcd/hooks.d/good.yaml").exists());
-    assert!(!host.path("/etc/etcd/hooks.d/bad.yaml").exists());
-}

@@ -8,7 +8,6 @@ use oxetcd_base::util::nearest::nearest;
 use oxetcd_base::yaml::node::{Entry, Located, Node, Value};
 use oxetcd_base::yaml::report::{Position, Report, quoted};
 use oxetcd_hookfile::schema::advice::list_advice;
-use oxetcd_hookfile::schema::file::{Problem, ProblemKind};
 use oxetcd_hookfile::schema::keys::{
     FILE_ITEM_KEYS, HOOK_KEYS, HookKey, Shape, TEMPLATE_ITEM_KEYS,
 };
@@ -78,24 +77,12 @@ pub(super) fn parse(node: &Node, skipped: &mut Vec<String>, report: &mut Report)
         report.note(position, format!("hook {shown}: {}", advice.text));
     }
 
-    let mut problems = checked.err().unwrap_or_default();
-    let is_swallowed =
-        |problem: &mut Problem| matches!(problem.kind, ProblemKind::Swallowed { .. });
-    let swallowed = Vec::from_iter(problems.extract_if(.., is_swallowed));
+    let problems = checked.err().unwrap_or_default();
     for problem in &problems {
         let line = problem.line.map_or(position, Position::line);
         report.error(line, format!("hook {shown}: {problem}"));
     }
 
-    // Skip only this hook, because the rest of the document is valid, and a boot must still start etcd.
-    if !swallowed.is_empty() {
-        for problem in &swallowed {
-            let line = problem.line.map_or(position, Position::line);
-            report.warning(line, format!("hook {shown}: {problem}"));
-        }
-        skipped.push(format!("the hook {shown}"));
-        return None;
-    }
     if let Some(part) = find_essential_ignored(&entries) {
         report.warning(
             position,

@@ -260,12 +260,6 @@ pub enum ProblemKind {
     MissingKey(&'static str),
     /// A setting that is valid only for the other kind of hook (event or state).
     OtherKind(&'static str, HookKind),
-    /// A setting that restricts the hook is indented into the value before it, and so would have no effect.
-    Swallowed {
-        name: &'static str,
-        /// A setting that has the right indentation.
-        sibling: &'static str,
-    },
     /// A known setting has a value of the wrong type, form or range.
     Value {
         /// The setting's name. A nested setting is written with a dot, as in `wait.min`.
@@ -321,11 +315,6 @@ impl fmt::Display for Problem {
             ProblemKind::OtherKind(name, Any | Events) => write!(
                 f,
                 "`{name}` does not apply to a hook with `reload`, `restart`, `templates` or `once`; it has `wait`"
-            ),
-            ProblemKind::Swallowed { name, sibling } => write!(
-                f,
-                "`{name}:` at the end of another value does not set `{name}`; indent it like `{sibling}`, or set `{name}` \
-                 too if the line belongs to that value"
             ),
             ProblemKind::Value {
                 key,
@@ -404,7 +393,7 @@ pub fn from_node(mapping: &Node) -> Result<Hook, Vec<Problem>> {
 pub(super) fn from_node_in(mapping: &Node, default_api: Api) -> Result<Hook, Vec<Problem>> {
     let mut fields = Fields {
         mapping,
-        problems: find_swallowed(mapping),
+        problems: Vec::new(),
     };
     fields.check_names();
     let hook = fields.read(default_api);
@@ -417,8 +406,15 @@ pub(super) fn from_node_in(mapping: &Node, default_api: Api) -> Result<Hook, Vec
     Err(problems)
 }
 
-/// Returns a warning about a placeholder in `key`, where it is never expanded.
+/// Returns warnings about two likely mistakes:
+///
+/// - A placeholder in `key`, where it is never expanded.
+/// - An over-indented `user:` or `mode:` line, which YAML reads as part of the preceding value.
+///   This is not an error, because a script or template may really end with such a line.
 fn find_warnings(hook: &Node) -> Vec<&'static str> {
+    const USER: &str = "`user:` at the end of another value does not set the hook's user; indent it like `key`, or set `user` too";
+    const MODE: &str = "`mode:` at the end of a text does not set the file's mode; indent it like `dest`, or set `mode` too";
+
     let keys = hook
         .get("key")
         .into_iter()
@@ -428,31 +424,18 @@ fn find_warnings(hook: &Node) -> Vec<&'static str> {
             .iter()
             .any(|name| key.contains(name))
     };
+    let host = keys.filter_map(Node::scalar).any(has_variable);
 
-    if keys.filter_map(Node::scalar).any(has_variable) {
-        vec![HOST_IN_KEY]
-    } else {
-        Vec::new()
-    }
-}
-
-/// Finds a `user:` or a `mode:` line that is indented too far, so that YAML reads it as part of the preceding value. The
-/// command would then run as root, or the file would be world-readable.
-fn find_swallowed(hook: &Node) -> Vec<Problem> {
+    let mode = path_item::list_item_nodes(hook).find_map(|item| item.find_swallowed_mode("mode"));
     let user = hook.find_swallowed("user");
-    let user = user.map(|(position, _)| (position, "user", "key"));
-    let modes = path_item::list_item_nodes(hook)
-        .filter_map(|item| item.find_swallowed_mode("mode"))
-        .map(|position| (position, "mode", "dest"));
-
-    let mut problems = Vec::new();
-    for (position, name, sibling) in user.into_iter().chain(modes) {
-        problems.push(Problem {
-            line: Some(position.line),
-            kind: ProblemKind::Swallowed { name, sibling },
-        });
-    }
-    problems
+    [
+        user.map(|_| USER),
+        mode.map(|_| MODE),
+        host.then_some(HOST_IN_KEY),
+    ]
+    .into_iter()
+    .flatten()
+    .collect()
 }
 
 /// A reader of a hook's YAML mapping that collects all problems instead of stopping at the first.

@@ -456,26 +456,3 @@ fn fragile_commands_get_advice() {
         assert_eq!(found.join(" "), expected, "{settings}");
     }
 }
-
-#[test]
-fn a_user_or_a_mode_that_is_indented_too_far_is_refused() {
-    let template =
-        "key: /a\ntemplates:\n  - dest: /f\n    inline: |\n      text\n      mode: '0600'\n";
-    for (text, name, own_line) in [
-        (
-            "key: /a\ncommand: |\n  date\n  user: web\n",
-            "user",
-            "user: root\n",
-        ),
-        (
-            "key: /a\ncommand: date\nenvironment:\n  A: b\n  user: web\n",
-            "user",
-            "user: root\n",
-        ),
-        (template, "mode", "    mode: '0644'\n"),
-    ] {
-        let found = problems(text).join("\n");
-        assert!(found.contains(&format!("does not set `{name}`")), "{found}");
-        assert!(parse(&format!("{text}{own_line}")).is_ok(), "{text}");
-    }
-}

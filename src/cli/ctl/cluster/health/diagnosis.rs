@@ -68,7 +68,7 @@ pub(crate) fn diagnose(answered: &[Answered], own: Vec<Finding>, has_quorum: boo
     findings.push(lag(&members));
     findings.push(clocks(&members));
     findings.push(versions(&members));
-    findings.push(cluster_version(&members));
+    findings.extend(cluster_version(&members));
     findings.extend(guest_writes(&members));
     findings.extend(joining(&members));
     if !has_expiry {
@@ -308,45 +308,46 @@ fn versions(members: &[Member<'_>]) -> Finding {
     finding(Level::Warning, "versions", text, "complete the upgrade")
 }
 
-fn cluster_version(members: &[Member<'_>]) -> Finding {
-    // A member without these metrics has version 1.
-    let of = |report: &Report, metric: &str| report.metrics.number(metric).unwrap_or(1.0);
+/// Rates the cluster version. Returns `None` if no member has reported it.
+fn cluster_version(members: &[Member<'_>]) -> Option<Finding> {
     let highest = |metric: &str| {
         members
             .iter()
-            .map(|(_, report)| of(report, metric))
-            .fold(1.0, f64::max)
+            .filter_map(|(_, report)| report.metrics.number(metric))
+            .reduce(f64::max)
     };
     let supported = "oxetcd_cluster_version_supported";
-    let (current, available) = (highest("oxetcd_cluster_version"), highest(supported));
+    let current = highest("oxetcd_cluster_version")?;
+    let available = highest(supported).unwrap_or(current);
+
     let text = format!("the cluster version is {current}");
-    if current < f64::from(ClusterVersion::V9.0) {
-        let advice = "save a backup, and upgrade the members as the changelog describes";
-        return finding(
+    if current < f64::from(ClusterVersion::OLDEST_SERVED.0) {
+        return Some(finding(
             Level::Problem,
             "upgrade",
             format!("{text}, which is too old for this etcdctl"),
-            advice,
-        );
+            "save a backup, and upgrade the members as the changelog describes",
+        ));
     }
     if current >= available {
-        return finding(Level::Ok, "upgrade", text, "");
+        return Some(finding(Level::Ok, "upgrade", text, ""));
     }
-    let older = members
-        .iter()
-        .filter(|(_, report)| report.route != Route::Summary && of(report, supported) < available);
+
+    let older = members.iter().filter(|(_, report)| {
+        report.route != Route::Summary && report.metrics.number_or_0(supported) < available
+    });
     let older: Vec<&str> = older.map(|(name, _)| *name).collect();
     let first = if older.is_empty() {
         "once no member has to go back to the old release".to_owned()
     } else {
         format!("upgrade {}, then", older.join(", "))
     };
-    finding(
+    Some(finding(
         Level::Warning,
         "upgrade",
         format!("{text}; {available} is available"),
         format!("{first}: etcdctl cluster-version raise"),
-    )
+    ))
 }
 
 /// Fails if access control is on, but protects no v2 key from clients without a user.

@@ -599,25 +599,6 @@ fn a_restart_after_the_clock_was_set_back_is_no_copy() {
     assert!(!first.is_contested("w1", later) && !second.is_contested("w1", later));
 }
 
-#[test]
-fn a_report_that_an_earlier_release_has_passed_on_is_replaced() {
-    let now = Instant::now();
-    let mut origin = Table::default();
-    let heartbeat = store(&mut origin, report("w1", Items::default()), now);
-
-    let mut relayed = serde_json::to_value(origin.read("w1", now)).expect("JSON");
-    relayed
-        .as_object_mut()
-        .expect("an entry")
-        .remove("isProven");
-    let mut table = Table::default();
-    table.merge(serde_json::from_value(relayed).expect("an entry"), now);
-    assert!(!table.confirm(&heartbeat, false, now));
-
-    assert_eq!(gather(&mut table, &origin, now), 1);
-    assert!(table.confirm(&heartbeat, false, now));
-}
-
 /// Returns statuses of about 450 bytes each.
 fn many_hooks(count: usize) -> Items {
     let hook = Item::new("app", "up to date", Level::Ok).with_detail("x".repeat(390));

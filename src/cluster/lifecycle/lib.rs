@@ -4,10 +4,12 @@
 //! - `membership`: joining, leaving, and the other requests between members.
 //! - `migrate`: brings the data of an earlier release to a cluster version that serves.
 //! - `backup`: from the file of a backup to a data directory.
+//! - `replay`: applies a log to a store, outside a running member.
 //! - `upstream`: readers of etcd's files.
 
 pub mod backup;
 pub mod bootstrap;
 pub mod membership;
 pub mod migrate;
+mod replay;
 pub mod upstream;

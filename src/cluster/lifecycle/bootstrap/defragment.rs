@@ -11,8 +11,8 @@ use oxetcd_system::config::locate_data;
 use oxetcd_system::host::Failure;
 use oxetcd_system::host::owner::switch_to_owner;
 
-use super::force_new_cluster::replay;
 use super::local::{RecoveredState, read_data};
+use crate::replay::replay;
 
 /// Defragments the data directory `path`, as its owner. Votes and uncommitted entries stay. Returns the reason if it is left as it is.
 ///

@@ -7,7 +7,7 @@ use tracing::{info, warn};
 
 use oxetcd_base::cluster::{ClusterId, Member, MemberId, MemberSpec};
 use oxetcd_replication::consensus::core::Recovered;
-use oxetcd_replication::consensus::{command_of, wall_clock};
+use oxetcd_replication::consensus::wall_clock;
 use oxetcd_replication::wal::{
     Batch, DataDir, Entry, EntryKind, Founding, Note, RealDisk, SnapshotMeta, draw_member,
     read_intact_log, write_snapshot,
@@ -19,6 +19,7 @@ use oxetcd_system::host::Failure;
 use super::found::draw_cluster;
 use super::joint_restore::RestoreInputs;
 use super::local::{PreparedMember, RecoveredState, identify, load_store, open_log, single_voter};
+use crate::replay::replay;
 
 /// The content of [`Note::Forced`] while damaged data is set aside and the new cluster does not exist yet: each start then goes on
 /// with that.
@@ -322,29 +323,6 @@ impl PreparedMember {
         wal.write(&batch, true)?;
         Ok(())
     }
-}
-
-/// Applies all entries after the snapshot. It takes their payloads, so that the log and the store do not both hold the data.
-pub(crate) fn replay(store: &mut Store, entries: &mut [Entry]) -> Result<(), Failure> {
-    let mut events = Vec::new();
-    for entry in entries {
-        let data = std::mem::take(&mut entry.data);
-        let command = match entry.kind {
-            EntryKind::Command => Some(data),
-            EntryKind::Membership => command_of(data),
-        };
-        let unreadable =
-            || Failure::Directory(format!("entry {} of the log cannot be read", entry.index));
-        let command = command.ok_or_else(unreadable)?;
-        // A new leader's first entry is empty.
-        if !command.is_empty() {
-            let stamped = codec::decode_entry(&command).map_err(|_| unreadable())?;
-            // Its result was sent to the client, if at all, before.
-            let _ = store.apply_entry(&stamped, entry.term, &mut events);
-            events.clear();
-        }
-    }
-    Ok(())
 }
 
 /// Replace all members by this one, at indices that the old cluster did not reach; returns the names of the others.

@@ -7,9 +7,9 @@ use oxetcd_replication::wal::{Founding, Identity, RealDisk, read_intact_log};
 use oxetcd_store::HistoryLimits;
 use oxetcd_system::host::Failure;
 
-use super::force_new_cluster::replay;
 use super::forced::is_fresh_restore;
 use super::local::load_store;
+use crate::replay::replay;
 
 /// A member whose data a start does not set aside.
 pub struct StoredMember {

@@ -70,7 +70,7 @@ use plan::{DataDirAction, LocalState, Plan, PlanError, Start, StartInputs, plan_
 
 pub use defragment::defragment;
 pub use discovery::token::TokenDirectory;
-pub(crate) use force_new_cluster::{replay, restore_from};
+pub(crate) use force_new_cluster::restore_from;
 pub use forced::{check_force, rearm_force, rearm_options};
 pub use heal::heal;
 pub use inspection::{StoredMember, find_stored_member};

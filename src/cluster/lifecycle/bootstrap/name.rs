@@ -10,9 +10,9 @@ use oxetcd_store::Store;
 use oxetcd_system::config::{MemberConfig, OWN_FOLDER, is_same_place};
 use oxetcd_system::host::Failure;
 
-use super::force_new_cluster::replay;
 use super::local::RecoveredState;
 use super::peer_url::is_served;
+use crate::replay::replay;
 
 /// Returns the member's name: the configured one, or the one in its data directory.
 ///

@@ -22,8 +22,8 @@ use oxetcd_store::Store;
 use oxetcd_system::host::{Failure, systemd};
 use oxetcd_system::net::tls::Connector;
 
-use crate::bootstrap::replay;
 use crate::membership::Administration;
+use crate::replay::replay;
 
 const TARGET: ClusterVersion = ClusterVersion::OLDEST_SERVED;
 

@@ -51,7 +51,7 @@ impl Store {
 
     /// Translates a change of a role's v2 permissions to the equivalent changes of its v3 key
     /// ranges. Returns the role's name and those changes, if there are any.
-    pub fn find_range_changes<'a>(&self, change: &'a Change) -> Option<(&'a str, RangeChanges)> {
+    fn find_range_changes<'a>(&self, change: &'a Change) -> Option<(&'a str, RangeChanges)> {
         let none = Permissions::default();
         let (role, grant, revoke) = if let Change::CreateRole { name, permissions } = change {
             (name, permissions, &none)

@@ -58,7 +58,6 @@ pub use watch::{Notice, WatchError, WatchEvent, WatchSpec, WatchStream};
 pub use watch_index::{WatchId, WatchIndex};
 
 use super::Store;
-use crate::migrate::Feature;
 pub use request::to_op;
 
 /// The replicated state of the v3 API.
@@ -92,10 +91,6 @@ impl State {
 }
 
 impl Store {
-    pub fn has_v3(&self) -> bool {
-        self.accepts(Feature::V3Commands)
-    }
-
     /// Returns the v3 keys, including the old versions that compaction has not freed.
     pub fn keyspace(&self) -> &Keyspace {
         &self.v3.keyspace

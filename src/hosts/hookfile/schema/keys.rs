@@ -6,7 +6,7 @@ use HookKind::{Any, Events, State};
 use Shape::{Choice, Command, Group, Mode, Number, Switch, Templates, Text, Texts, Variables};
 
 /// The `HOOK_SCHEMA` of the oldest supported hosts. The row of a setting that they lack has a higher one.
-pub const SCHEMA_MIN: u32 = 4;
+pub(crate) const SCHEMA_MIN: u32 = 4;
 
 /// The description of one setting in a hook file.
 #[derive(Clone, Copy, Debug)]

@@ -193,7 +193,7 @@ impl AwaitedKeys {
     }
 
     /// Lists the rollouts whose halt blocks the awaited keys.
-    pub fn list_halted(&self) -> impl Iterator<Item = &ListedRollout> {
+    fn list_halted(&self) -> impl Iterator<Item = &ListedRollout> {
         self.overview
             .rollouts
             .iter()

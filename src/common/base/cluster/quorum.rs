@@ -20,8 +20,7 @@ pub struct Liveness {
     pub learners: BTreeSet<MemberId>,
     /// The time since the leader last heard from each other member; without those it never heard from.
     pub last_heard: BTreeMap<MemberId, Duration>,
-    /// The number of members that the cluster had when the leader last heard from each. For one that it has never heard
-    /// from, this is an estimate.
+    /// The number of members that the cluster had when the leader last heard from each, or when it began to lead.
     pub size_when_heard: BTreeMap<MemberId, usize>,
     /// The time it has led without a pause of its process: nothing was sent to it before.
     pub led_for: Duration,

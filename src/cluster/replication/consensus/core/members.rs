@@ -98,13 +98,8 @@ impl PeerActivity {
         }
 
         self.size = members.len();
-
-        // A new leader does not know who has joined since a member fell silent, so it takes an even size for an unfinished
-        // replacement. An error costs nothing, because the next smaller cluster tolerates as many failures.
-        let may_have_replacement = sizes.is_empty() && self.size.is_multiple_of(2);
-        let assumed_size = self.size.saturating_sub(usize::from(may_have_replacement));
         for id in members {
-            sizes.entry(*id).or_insert(assumed_size);
+            sizes.entry(*id).or_insert(self.size);
         }
     }
 
@@ -568,18 +563,6 @@ mod tests {
         assert_eq!(tick(&[1, 2, 3, 4, 5, 6], &[4]), [5]);
         assert_eq!(tick(&[1, 2, 3, 4, 5, 6, 7], &[4, 5]), [5, 6]);
         assert_eq!(tick(&[1, 2, 3, 5, 6, 7], &[5]), [5]);
-    }
-
-    #[test]
-    fn a_new_leader_takes_an_even_size_for_a_replacement() {
-        let id = |number| MemberId::new(number).expect("not zero");
-        for (size, size_before_silence) in [(3, 3), (4, 3), (5, 5), (6, 5)] {
-            let mut activity = PeerActivity::new(Duration::ZERO);
-            activity.record_size(&Vec::from_iter((1..=size as u64).map(id)));
-            activity.record_message(id(2), Duration::ZERO);
-            assert_eq!(activity.size_when_heard[&id(2)], size);
-            assert_eq!(activity.size_when_heard[&id(3)], size_before_silence);
-        }
     }
 
     #[test]

@@ -179,7 +179,10 @@ fn has_replaced_majority(foreign: &[Polled], known: &[Address]) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Instant;
+
     use super::*;
+    use crate::http::proxy::Quorum;
 
     fn to_address(number: u8) -> Address {
         Address::parse(&format!("http://h{number}:4001")).expect("an address")
@@ -193,7 +196,10 @@ mod tests {
             listed: Vec::new(),
             members_digest: None,
             has_leader: true,
-            quorum: None,
+            quorum: Some(Quorum {
+                confirmed: Instant::now(),
+                index: 1,
+            }),
         }
     }
 
@@ -220,7 +226,7 @@ mod tests {
     #[test]
     fn a_member_without_a_quorum_is_no_sign_of_a_rebuild() {
         let unconfirmed = Polled {
-            members_digest: Some(1),
+            quorum: None,
             ..to_member(1)
         };
         assert!(!has_replaced_majority(&[unconfirmed], &[to_address(1)]));

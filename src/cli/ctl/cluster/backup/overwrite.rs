@@ -3,7 +3,7 @@
 //! A file that cannot be read is not judged.
 
 use std::fs::File;
-use std::io::{self, BufReader};
+use std::io::{self, BufReader, Read};
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 
@@ -37,14 +37,14 @@ pub(super) fn check_export(path: &Path, dump: &Dump) -> io::Result<()> {
     }
 }
 
-/// Fails if the backup `next` would replace an export, or if it has no keys and would replace those of another cluster.
+/// Fails if the backup `next` would replace a text, such as an export, or if it has no keys and would replace those of another cluster.
 pub(super) fn check_backup(path: &Path, next: &File) -> io::Result<()> {
     let Some(old) = open_regular(path) else {
         return Ok(());
     };
-    if read_export(path).is_some() {
+    if is_text(path) {
         return Err(io::Error::other(
-            "the file is an export, which a backup would destroy; name another file, or remove this one first",
+            "the file is an export or another text, which a backup would destroy; name another file, or remove this one first",
         ));
     }
     let next = PathBuf::from(format!("/proc/self/fd/{}", next.as_raw_fd()));
@@ -63,6 +63,13 @@ pub(super) fn check_backup(path: &Path, next: &File) -> io::Result<()> {
         return Err(io::Error::other(LOST_KEYS));
     }
     Ok(())
+}
+
+/// Returns whether a file begins with text. The header of every backup has a NUL byte.
+fn is_text(path: &Path) -> bool {
+    let mut start = Vec::new();
+    let read = File::open(path).and_then(|file| file.take(1024).read_to_end(&mut start));
+    read.is_ok() && !start.is_empty() && !start.contains(&0)
 }
 
 fn read_export(path: &Path) -> Option<Dump> {

@@ -119,6 +119,9 @@ def read_stored_overview(fleet):
     for rollout in overview["rollouts"]:
         if rollout["halt"] and fleet.release.cluster_version >= 6:
             rollout["halt"]["output"] = None
+        for host in rollout["hosts"]:
+            # This field described a running agent that is no longer supported.
+            host.pop("lacksRule", None)
     return overview
 
 

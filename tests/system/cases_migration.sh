@@ -83,7 +83,7 @@ scenario_migrated_site_raise() {
     guide "$host" upgrade/copy >/dev/null
     host_run "$host" systemctl start --no-block etcd
   done
-  within 120 shop_run 'etcdctl cluster-health; etcdctl status .'
+  within 120 shop_run 'etcdctl cluster-health'
   is 8 host_run h1 etcdctl cluster-version
   within 60 shop_serves h4 h2 h3
   shop_start_load

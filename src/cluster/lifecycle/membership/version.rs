@@ -79,12 +79,15 @@ pub(super) async fn admit_if_supported(
     member: &Member,
     join: impl Future<Output = Result<(), Refusal>>,
 ) -> Result<(), Refusal> {
-    let supported = probe(local, member).await.map_err(|error| match error {
-        DialError::TooOld(_) => Refusal::conflict(error.to_string()),
-        _ => Refusal::NotReached {
-            peer_url: member.peer_url.clone(),
-            reason: error.to_string(),
-        },
+    let supported = probe(local, member).await.map_err(|error| {
+        if matches!(error, DialError::TooOld(_)) {
+            Refusal::conflict(error.to_string())
+        } else {
+            Refusal::NotReached {
+                peer_url: member.peer_url.clone(),
+                reason: error.to_string(),
+            }
+        }
     })?;
 
     let version = || handle.applied().store.version();

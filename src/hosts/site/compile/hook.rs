@@ -121,7 +121,14 @@ fn copy_settings(mapping: &mut Value, table: &[Setting], dest: &str, values: &Va
             Shape::Scalar(Kind::Boolean | Kind::True) => json!(text == "true"),
             Shape::Scalar(Kind::Port | Kind::Time | Kind::Timeout) => to_number(text),
             Shape::Scalar(Kind::Minimum) if text != "majority" => to_number(text),
-            _ => json!(text),
+            Shape::Scalar(_)
+            | Shape::ScalarOrTable(..)
+            | Shape::Headers
+            | Shape::List(_)
+            | Shape::Addresses
+            | Shape::Hosts
+            | Shape::Variables
+            | Shape::Sections(_) => json!(text),
         };
     }
 }

@@ -181,7 +181,7 @@ impl Member {
         let search = Search::new(config, &local, member.clone().into())?;
         let mut tasks = search.start(&handle, &inbox);
         tasks.spawn(record_members(known.clone(), disk.clone(), cluster));
-        tasks.spawn(reports.clone().follow());
+        tasks.spawn(reports.follow());
         if let Some(reporter) = reporter {
             tasks.spawn(keep_statuses(reporter, disk.clone()));
         }

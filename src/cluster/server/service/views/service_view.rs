@@ -255,10 +255,8 @@ impl Survey<'_> {
                 .unwrap_or_default();
 
             for (service, placed) in &placement.services {
-                let announcer = layout::announcer_unit(site, service);
                 let hook = self.store.find_site_value(&layout::hook_key(site, service));
-                let is_announced =
-                    hook.is_some_and(|hook| hook.to_text().contains(announcer.as_str()));
+                let is_announced = hook.is_some_and(|hook| has_unit(&hook.to_text()));
                 let prefix = layout::instances_prefix(site, service);
 
                 let named = assignments.targets.iter().filter(|(name, target)| {
@@ -613,4 +611,13 @@ fn describe_change(change: &KeyChange, entry: &HistoryEntry) -> ChangeFacts {
 
 fn to_instance_key(item: &Item) -> Option<String> {
     to_service_keys(&[&[item.key_or_name().to_owned()]]).pop()
+}
+
+/// Returns whether the compiled hook of a site's service names a unit for any host. Such a host announces the service.
+fn has_unit(hook: &str) -> bool {
+    let hook: serde_json::Value = serde_json::from_str(hook).unwrap_or_default();
+    let targets = hook["targets"].as_array().into_iter().flatten();
+    targets
+        .chain([&hook])
+        .any(|settings| settings["site"]["unit"].is_string())
 }

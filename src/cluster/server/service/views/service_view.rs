@@ -29,6 +29,7 @@ use oxetcd_store::Store;
 use super::outcomes::find_exceptions;
 use super::output::to_text;
 use super::output_rights::{OutputReader, OutputSource, to_group};
+use crate::compiled_hook::has_unit;
 use crate::service::keys::history::HistoryFailure;
 use crate::service::rollouts::observations::{
     list_spellings, observe_hooks, rank, to_primary, to_state,
@@ -611,13 +612,4 @@ fn describe_change(change: &KeyChange, entry: &HistoryEntry) -> ChangeFacts {
 
 fn to_instance_key(item: &Item) -> Option<String> {
     to_service_keys(&[&[item.key_or_name().to_owned()]]).pop()
-}
-
-/// Returns whether the compiled hook of a site's service names a unit for any host. Such a host announces the service.
-fn has_unit(hook: &str) -> bool {
-    let hook: serde_json::Value = serde_json::from_str(hook).unwrap_or_default();
-    let targets = hook["targets"].as_array().into_iter().flatten();
-    targets
-        .chain([&hook])
-        .any(|settings| settings["site"]["unit"].is_string())
 }

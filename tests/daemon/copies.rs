@@ -327,7 +327,7 @@ fn a_copy_does_not_replace_the_only_one_with_the_keys() {
         cp backup own.snap; cp tree own.json
         if ctl export backup; then exit 1; fi
         if ctl snapshot save tree; then exit 1; fi
-        ctl export --format keys keys.yaml; if ctl snapshot save keys.yaml; then exit 1; fi
+        printf 'keys:\\n  /app: {a: 1}\\n' >keys.yaml; if ctl snapshot save keys.yaml; then exit 1; fi
         ctl rm /a; ctl rm /formed; ctl snapshot save own.snap; ctl export own.json";
     let output = succeed(&old, script);
     assert!(

@@ -37,14 +37,14 @@ pub(super) fn check_export(path: &Path, dump: &Dump) -> io::Result<()> {
     }
 }
 
-/// Fails if the backup `next` would replace a text, such as an export, or if it has no keys and would replace those of another cluster.
+/// Fails if the backup `next` would replace an export or a keys file, or if it has no keys and would replace those of another cluster.
 pub(super) fn check_backup(path: &Path, next: &File) -> io::Result<()> {
     let Some(old) = open_regular(path) else {
         return Ok(());
     };
-    if is_text(path) {
+    if is_keys_file(path) || read_export(path).is_some() {
         return Err(io::Error::other(
-            "the file is an export or another text, which a backup would destroy; name another file, or remove this one first",
+            "the file is an export or a keys file, which a backup would destroy; name another file, or remove this one first",
         ));
     }
     let next = PathBuf::from(format!("/proc/self/fd/{}", next.as_raw_fd()));
@@ -65,11 +65,12 @@ pub(super) fn check_backup(path: &Path, next: &File) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns whether a file begins with text. The header of every backup has a NUL byte.
-fn is_text(path: &Path) -> bool {
+/// Returns whether a file begins like a keys file. The header of every backup has a NUL byte.
+fn is_keys_file(path: &Path) -> bool {
     let mut start = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(1024).read_to_end(&mut start));
-    read.is_ok() && !start.is_empty() && !start.contains(&0)
+    let read = File::open(path).and_then(|file| file.take(64 << 10).read_to_end(&mut start));
+    let mut lines = start.split(|byte| *byte == b'\n');
+    read.is_ok() && !start.contains(&0) && lines.any(|line| line.starts_with(b"keys:"))
 }
 
 fn read_export(path: &Path) -> Option<Dump> {

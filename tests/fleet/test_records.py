@@ -104,7 +104,10 @@ def test_a_failure_halts_until_resume(member, worker):
     assert take_step(member, "ask", index) == {"wait": {"kind": "precedence", "host": "w1"}}
     for host in worker, member:
         assert (take_step(host, "ask", index), take_step(host, "applied", index)) == ("accepted", "accepted")
-    assert member.ctl("rollout", "wait", "/config/app") == "/config/app (hook app): applied on 2 hosts\n"
+    [rollout] = list_records(member)["rollouts"]
+    assert (rollout["halt"], [host["appliedIndex"] for host in rollout["hosts"]]) == (None, [index, index])
+    # A wait also needs each hook to confirm that it has read its keys again, which these steps never do.
+    member.ctl("rollout", "wait", "/config/app", "--timeout", "0.5", status=5)
     assert set_key(member, 8080) == index + 1, "the records move no index"
 
 

@@ -170,7 +170,8 @@ def test_an_enrolled_host_changes_only_its_own_records(programs, processes):
     assert "Insufficient credentials" in worker.ctl("rollout", "resume", "/config/app", status=4)
     [only] = json.loads(worker.ctl("-o", "json", "rollout", "status", "v3:/config/app"))["rollouts"]
     assert (only["api"], only["hosts"][0]["name"]) == ("v3", "w1")
-    assert "applied on 1 host" in worker.ctl("rollout", "wait", "/config/app", "--api", "v3")
+    # The worker may wait for this rollout, and is told that its own hook has not confirmed yet.
+    assert "w1" in worker.ctl("rollout", "wait", "/config/app", "--api", "v3", "--timeout", "0.5", status=5)
 
 
 def test_a_standby_gives_its_own_name(programs, processes):

@@ -324,7 +324,7 @@ def test_a_boot_and_an_empty_host_refuse_nothing(member, programs, processes):
     run("env", credentials, programs / "etcd-cloudinit", "--from-systemd-credentials", "--root", member.root)
     assert "ETCD_NAME=b" in (member.root / DROP_IN).read_text()
 
-    PackagedRoot(programs, processes, "b").give("--from-file", to_document("name: b, addr: 192.0.2.7"))
+    PackagedRoot(programs, processes, "b").give("--from-file", to_document("name: b, addr: 192.0.2.7:4001"))
 
 
 def test_a_host_with_services_keeps_its_name_and_its_fleet(empty, programs, processes):

@@ -1,4 +1,4 @@
-//! What the commands share: the global flags, the client configuration, the session with the cluster, terminal output
+//! Shared infrastructure of the commands: global flags, client configuration, the cluster session, terminal output
 //! and exit codes. This folder has no command.
 
 pub(super) mod aliases;

@@ -146,6 +146,7 @@ impl Hook {
         }
     }
 
+    /// Records a step of the hook. Refuses only a request to try values that its last failure blocks.
     fn take_step(&mut self, host: &str, step: &RolloutStep) -> Verdict {
         match step {
             RolloutStep::Ask {
@@ -164,11 +165,13 @@ impl Hook {
                         host: host.to_owned(),
                         reason: failure.reason.clone(),
                     };
+
                     if *condition != Condition::Unfinished && !self.has_failed_with(view) {
                         self.enter(Phase::Waiting, view);
                     }
                     return Verdict::Wait(halt);
                 }
+
                 self.enter(Phase::Changing, view);
             }
             RolloutStep::Applied { view } => {
@@ -190,10 +193,12 @@ impl Hook {
                         fixed_at: None,
                     });
                 }
+
                 self.enter(*phase, view);
             }
             RolloutStep::Unable { .. } | RolloutStep::Leave => {}
         }
+
         Verdict::Accepted
     }
 

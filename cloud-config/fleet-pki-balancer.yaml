@@ -29,7 +29,6 @@ write_files:
           # docs/run/balancers.md explains this hook, and has one for HAProxy.
           - name: nginx
             key: /services/web
-            strict: true
             templates:
               - dest: /etc/nginx/nginx.conf
                 check: [nginx, -t, -q, -c, "{{path}}"]

@@ -20,7 +20,6 @@ write_files:
           # Keeps the servers of a proxy in line with the keys below /services/web, and reloads the proxy once after changes.
           - name: proxy
             key: /services/web
-            strict: true
             templates:
               - dest: /etc/haproxy/haproxy.cfg
                 mode: "0644"

@@ -22,7 +22,6 @@ write_files:
           - name: follow-leader
             api: v3
             key: /service/main
-            strict: true
             templates:
               - dest: /etc/haproxy/haproxy.cfg
                 inline: |

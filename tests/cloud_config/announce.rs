@@ -24,6 +24,7 @@ coreos:
       primary: test -e /run/primary
       redundant: no
       ephemeral: true
+      ignore-drain: no
 "##;
 
 fn drop_in(name: &str) -> String {
@@ -49,6 +50,7 @@ fn each_setting_reaches_the_unit_and_a_second_run_changes_nothing() {
         [
             "enable --force --no-reload etcd-announce@web.service",
             "daemon-reload",
+            "start --no-block web.service",
             "start --no-block etcd-announce@web.service",
         ]
     );
@@ -63,6 +65,7 @@ fn each_setting_reaches_the_unit_and_a_second_run_changes_nothing() {
         ("CHECK_SUCCESSES", "2"),
         ("REDUNDANT", "false"),
         ("EPHEMERAL", "true"),
+        ("IGNORE_DRAIN", "false"),
     ];
     let expected = expected.map(|(name, value)| (format!("ETCD_ANNOUNCE_{name}"), value.into()));
     let text = fs::read_to_string(host.path(&drop_in("web"))).expect("a drop-in");
@@ -114,8 +117,12 @@ fn the_units_of_the_document_decide_whether_an_announcer_starts() {
     ] {
         let text = format!("{WEB}  units: [{unit}]\n");
         let commands = apply(&Host::new(&case("")), &text, &[]);
-        let found = commands.iter().filter(|line| line.starts_with("start "));
-        assert_eq!(found.count(), starts, "{unit}: {commands:?}");
+        for started in ["web.service", "etcd-announce@web.service"] {
+            let found = commands
+                .iter()
+                .filter(|line| **line == format!("start --no-block {started}"));
+            assert_eq!(found.count(), starts, "{unit}: {commands:?}");
+        }
     }
 }
 

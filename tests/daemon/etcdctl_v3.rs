@@ -2,7 +2,7 @@
 
 use crate::cluster::Cluster;
 use crate::copies::succeed;
-use crate::etcdctl::{at, expect};
+use crate::etcdctl::at;
 
 /// Defines `await FILE TEXT`, which waits for a text in a file.
 const AWAIT: &str = r#"await() { for i in $(seq 600); do grep -qs "$2" $1 && return; sleep 0.1; done; cat $1; exit 1; }"#;
@@ -72,30 +72,20 @@ fn a_lease_is_kept_alive_and_a_watch_sees_its_end() {
 }
 
 #[test]
-fn only_a_terminal_gets_hints_and_escapes() {
+fn only_a_terminal_gets_escapes() {
     let cluster = Cluster::start(1);
     let member = cluster.members[0].client;
-    succeed(
-        &cluster,
-        r"ctl set /old 1; printf '\033\377' | ctl v3 put /new/a",
+    succeed(&cluster, r"printf '\033\377' | ctl v3 put /new/a");
+
+    let command = format!(
+        "{} -C {member} v3 get /new/a",
+        env!("CARGO_BIN_EXE_etcdctl")
     );
-    for (line, hint) in [
-        ("get /new/a", "the v3 keyspace has this key"),
-        ("ls /new", "the v3 keyspace has keys below it"),
-        ("v3 get /old", "the v2 tree has this key"),
-        ("v3 get /new/a", r"\x1b\xff"),
-    ] {
-        let command = format!("{} -C {member} {line}", env!("CARGO_BIN_EXE_etcdctl"));
-        let shown = succeed(
-            &cluster,
-            &format!("ETCDCTL_API=3 script -qc '{command}' /dev/null </dev/null"),
-        );
-        assert!(shown.contains(hint), "{line}: {shown}");
-        let piped = succeed(&cluster, &format!("ETCDCTL_API=3 {command} || true"));
-        assert!(!piped.contains(hint), "{line}: {piped}");
-    }
-    // Scripts get this warning too.
-    let line = format!("-C {member} get /old");
-    let variables = [("ETCDCTL_API", "3")];
-    expect(&variables, &line, 0, "ETCDCTL_DEFAULT_API=3");
+    let shown = succeed(
+        &cluster,
+        &format!("script -qc '{command}' /dev/null </dev/null"),
+    );
+    assert!(shown.contains(r"\x1b\xff"), "{shown}");
+    let piped = succeed(&cluster, &command);
+    assert!(!piped.contains(r"\x1b\xff"), "{piped}");
 }

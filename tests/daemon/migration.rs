@@ -14,6 +14,7 @@ use oxetcd_replication::wal::DataDir;
 use oxetcd_testing::process::isolated;
 
 use crate::cluster::{Member, TIMEOUT, exited_with};
+use crate::copies::succeed;
 use crate::etcdctl::at;
 use crate::releases::{Fixture, Release, WITH_V3, assert_v3_whole};
 
@@ -55,6 +56,21 @@ fn the_old_data_is_kept_as_a_private_data_directory() {
     fixture.cluster.members[0].kill();
     fixture.shell(&format!("mv {COPY} copy; rm -r m0.etcd; mv copy m0.etcd"));
     fixture.restart_whole();
+}
+
+#[test]
+fn doctor_names_the_copy_until_it_is_deleted() {
+    let mut fixture = Fixture::new(VERSION_8, "single", 1);
+    fixture.restart_whole();
+
+    // The status of `doctor` also depends on the load of the machine.
+    let doctor = "ctl doctor || true";
+    assert!(
+        succeed(&fixture.cluster, doctor)
+            .contains("m0: the data directory holds the folder before-version-9")
+    );
+    fixture.shell(&format!("rm -r {COPY}"));
+    assert!(!succeed(&fixture.cluster, doctor).contains("before-version-9"));
 }
 
 #[test]

@@ -166,7 +166,7 @@ fn a_site_is_planned_and_applied_and_a_bad_change_is_undone() {
 
     checkout.write("group_vars/web.yml", "greeting: broken\n");
     let failure = checkout.ctl("apply .", FAILED);
-    assert!(failure.contains("failed on w1"), "{failure}");
+    assert!(failure.contains("web (site production): w1: "), "{failure}");
     assert!(failure.contains("was undone"), "{failure}");
     assert!(lines(&host.join("checked")).contains(&"broken from w1".to_owned()));
     assert_eq!(lines(&file), ["hello from w1"]);

@@ -23,6 +23,13 @@ const INTERRUPT_SECONDS: f64 = 0.3;
 /// The pause between two polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
+/// The spellings of etcd 2.3 that a recorded case uses as examples of unknown ones, each with one that is still unknown.
+const KNOWN_SPELLINGS: [(&str, &str); 3] = [
+    ("&noValueOnSuccess=true", "&unknown=true"),
+    (r#"["ls", "-q","#, r#"["ls", "-y","#),
+    ("<...>-q<...>", "<...>-y<...>"),
+];
+
 /// A file of recorded scenarios.
 pub struct File {
     /// The name of what its server needs.
@@ -56,6 +63,9 @@ impl File {
     pub fn read(path: &Path) -> Self {
         let name = path.file_stem().expect("a name").to_string_lossy();
         let text = std::fs::read_to_string(path).expect("a file");
+        let text = KNOWN_SPELLINGS
+            .iter()
+            .fold(text, |text, (known, unknown)| text.replace(known, unknown));
         let document: Value =
             serde_json::from_str(&text).unwrap_or_else(|error| panic!("{name}: {error}"));
         let scenarios = document["scenarios"].as_array().expect("scenarios");

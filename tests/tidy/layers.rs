@@ -241,6 +241,7 @@ const SERDE_EDGES: &[&str] = &[
     "src/common/base/api.rs",
     "src/cluster/lifecycle/bootstrap/joint_restore/ballot.rs",
     "src/cluster/lifecycle/bootstrap/takeover/",
+    "src/cluster/lifecycle/diagnosis/finding.rs",
     "src/cluster/lifecycle/upstream/etcd3/log.rs",
     "src/cluster/lifecycle/upstream/etcd_data/",
     "src/cluster/server/http",

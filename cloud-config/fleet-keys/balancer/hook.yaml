@@ -1,7 +1,6 @@
 # nginx follows the web services that the workers announce. docs/run/balancers.md explains this hook, and has one for HAProxy.
 key: [/services/web, /system/balancer]
 vars: [/system/balancer/vars.yml]
-strict: true
 templates:
   - dest: /etc/nginx/nginx.conf
     source-key: /system/balancer/nginx.conf

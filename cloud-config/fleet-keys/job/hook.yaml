@@ -1,6 +1,5 @@
 # Each worker is a candidate for a job that runs on one host at a time.
 key: /system/workers/job
-strict: true
 templates:
   - dest: /opt/bin/job
     source-key: /system/workers/job/job.sh

@@ -2,7 +2,6 @@
 key: [/config/web, /secrets/web, /system/workers/web]
 # All templates see these variables, including the unit's. So name no document here that the role ci may write.
 vars: [/system/workers/web/vars.yml]
-strict: true
 templates:
   - dest: /opt/bin/web
     source-key: /system/workers/web/web.sh

@@ -72,8 +72,8 @@ pub(crate) fn detect(bytes: &[u8], report: &mut Report) -> Option<Form> {
              /etc/credstore/etcd.cloud-config, as in /usr/share/doc/oxetcd/docs/start/flatcar.md"
         }
         _ if first.starts_with("## template:") => {
-            "templates are not supported; use the document that cloud-init makes of it, or values in place of the \
-             variables"
+            "templates are rendered only by cloud-init, which drops one that it cannot render; put {% raw %} and \
+             {% endraw %} around the braces of a hook's own template, or remove this line and write values in place of the variables"
         }
         _ if first.starts_with("#!") => {
             "scripts are not supported; expected a document whose first line is #cloud-config"

@@ -98,8 +98,9 @@ fn list_of_hook(name: &str, hook: &Hook, position: Position, texts: &Texts) -> V
         hook,
         directory: Path::new(HOOK_DIRECTORY),
         environment: &BTreeMap::new(),
-        // The text is filled in below, because the host does not have the file yet.
-        read_file: |_| Ok(String::new()),
+        // The text is filled in below, because the host does not have the file yet. An empty
+        // text would be refused.
+        read_file: |_| Ok(String::from("\n")),
     };
     let sources = hook.templates.iter().map(|template| &template.text);
     let sources = sources.filter(|source| !matches!(source, TemplateText::Key(_)));

@@ -18,7 +18,6 @@ mod wait;
 mod tests;
 
 use std::ffi::OsString;
-use std::io::IsTerminal;
 use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
@@ -31,7 +30,7 @@ pub(crate) use frame::terminal::output::Output;
 
 use frame::mode::Mode;
 use frame::policy::{self, ChoosePolicy};
-use frame::{aliases, api_fallback, args, dash, flag_name, global, terminal};
+use frame::{aliases, dash, flag_name, global, terminal};
 use keys::v3::{self, etcd};
 use oxetcd_system::config::{API_VERSION, argv, help, summary};
 use oxetcd_system::host::{client_name, stderr};
@@ -192,21 +191,19 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     } else if let Some(words) = manual::completion::find_query(&arguments) {
         manual::completion::answer_query(words)
     } else {
-        Mode::read().and_then(|mode| {
-            execute(mode, &arguments).or_else(|exit| api_fallback::retry(mode, &arguments, exit))
-        })
+        Mode::read().and_then(|mode| execute(mode, &arguments))
     };
+    oxetcd_system::host::log_queue::flush();
+
     let Err(exit) = result else {
         return ExitCode::SUCCESS;
     };
 
-    if !exit.message.is_empty() {
+    if !exit.to_text().is_empty() {
         if wants_json(arguments) {
             stderr::line(exit.to_json());
-        } else if std::io::stderr().is_terminal() {
-            stderr::line(oxetcd_base::util::escape::escape_controls(&exit.message));
         } else {
-            stderr::line(exit.message);
+            terminal::error::print_error(&exit);
         }
     }
     exit.code.into()
@@ -236,19 +233,6 @@ fn execute(mode: Mode, arguments: &[OsString]) -> Result<(), Exit> {
         return Err(refusal);
     }
 
-    let Some(unread) = v3::hints::explain_variables(mode, &matches) else {
-        return dispatch(mode, &matches, is_etcd);
-    };
-    let warn = || stderr::line(format_args!("warning: {unread}"));
-
-    // Warn only after a success in two cases. A command that fails may be repeated in etcd's form, which reads the
-    // variables. And with `--output json`, the stderr of a failed command is one JSON object.
-    let name = matches.subcommand_name().unwrap_or_default();
-    let has_fallback = mode.expects_v3() && api_fallback::VERBS.contains(&name);
-    if has_fallback || args::text(&matches, "output") == Some("json") {
-        return dispatch(mode, &matches, is_etcd).inspect(|()| warn());
-    }
-    warn();
     dispatch(mode, &matches, is_etcd)
 }
 
@@ -260,11 +244,6 @@ fn dispatch(mode: Mode, matches: &ArgMatches, is_etcd: bool) -> Result<(), Exit>
         )?);
     };
     if is_etcd {
-        if global::is_given(matches, "site") {
-            return Err(Exit::usage(
-                "the commands of etcd 3 have no --site; use etcdctl v3",
-            ));
-        }
         return etcd::run(mode, matches);
     }
 
@@ -272,7 +251,7 @@ fn dispatch(mode: Mode, matches: &ArgMatches, is_etcd: bool) -> Result<(), Exit>
     if let Some(flag) = ["write-out", "hex"].into_iter().find(is_given)
         && name != "v3"
     {
-        let tip = v3::hints::suggest_setting(mode, name).unwrap_or_default();
+        let tip = v3::hints::suggest_etcd_command(mode, name).unwrap_or_default();
         return Err(Exit::usage(format!(
             "{name} has no --{flag}; its format is set by --output{tip}"
         )));
@@ -285,21 +264,10 @@ fn dispatch(mode: Mode, matches: &ArgMatches, is_etcd: bool) -> Result<(), Exit>
     let global = GlobalOptions::read(mode, policy, matches)?;
     let global = site::select::select_cluster(name, policy, global, inner)?;
 
-    let has_fallback = api_fallback::VERBS.contains(&name);
-    let subcommand = inner.subcommand_name();
-    if !has_fallback {
-        v3::hints::explain_api_variable(name, subcommand, &global);
-    }
     if mode == Mode::Etcd {
         oxetcd_agent::hook::export_variables(global::translate_endpoints());
     }
-
     (verb.run)(&global, inner)
-        .map_err(|exit| v3::hints::add_setting(exit, name, subcommand, &global))?;
-    if has_fallback {
-        v3::hints::explain_api_variable(name, subcommand, &global);
-    }
-    Ok(())
 }
 
 /// A parsed command line.
@@ -363,7 +331,7 @@ impl Parser {
         }
 
         let (name, _) = command_path(&words);
-        let error = aliases::adapt_suggestions(self.mode, error, name);
+        let error = aliases::adapt_suggestions(self.mode, &command, error, name);
         let mut exit = to_exit(self.mode, &error, &words);
         if exit.code == 0 {
             return Err(exit);
@@ -385,7 +353,7 @@ impl Parser {
 
         let is_unknown = context(&error, ContextKind::InvalidSubcommand) == Some(name);
         if is_unknown || Self::new(Mode::Etcd).try_parse(arguments).is_some() {
-            exit.message += &v3::hints::suggest_setting(self.mode, name).unwrap_or_default();
+            exit.message += &v3::hints::suggest_etcd_command(self.mode, name).unwrap_or_default();
         }
         Err(exit)
     }
@@ -472,12 +440,11 @@ fn build_screens(mode: Mode) -> Command {
 fn command(mode: Mode) -> Command {
     let groups = groups(mode);
     let setting = if mode == Mode::Etcd {
-        "The commands of etcd 3 have the exit statuses of its etcdctl 3.5, and the endpoint 127.0.0.1:2379 by default. \
-         ETCDCTL_API=2 gives them their meaning for v2 keys."
+        "The commands of etcd 3 have the variables and the exit statuses of its etcdctl 3.5. ETCDCTL_API=2 gives them \
+         their meaning for v2 keys."
     } else {
-        "With ETCDCTL_DEFAULT_API=3, or 3 in /etc/etcd/default-api, the commands of etcdctl v3 need no v3, and take the \
-         variables and have the exit statuses of etcd's etcdctl 3.5. ETCDCTL_API=2 overrides that. With ETCDCTL_API=3 alone, \
-         snapshot and member fall back to etcd 3's commands."
+        "With ETCDCTL_API=3, the commands of etcdctl v3 need no v3, and have the variables and the exit statuses of etcd's \
+         etcdctl 3.5. ETCDCTL_DEFAULT_API, or else the file /etc/etcd/default-api, has the default of that variable."
     };
 
     let mut command = root(mode)

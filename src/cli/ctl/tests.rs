@@ -171,7 +171,7 @@ fn errors_name_the_argument() {
             ("etcdctl put a b", "'etcdctl set'"),
             ("etcdctl del a", "'etcdctl rm'"),
             ("etcdctl -C a -o json del a", "'etcdctl rm'"),
-            ("etcdctl put a b", "ETCDCTL_DEFAULT_API=3"),
+            ("etcdctl put a b", "export ETCDCTL_API=3"),
             ("etcdctl get a --prefix", "'etcdctl v3 get'"),
             ("etcdctl member list -w table", "'etcdctl v3 member'"),
             ("etcdctl set a b --tll 5", "'--ttl'"),

@@ -2,6 +2,7 @@
 //!
 //! - `bootstrap`: from the options and the data directory to a member or a standby.
 //! - `membership`: joining, leaving, and the other requests between members.
+//! - `diagnosis`: the checks of a running cluster, for `etcdctl doctor` and the console.
 //! - `migrate`: brings the data of an earlier release to a cluster version that serves.
 //! - `backup`: from the file of a backup to a data directory.
 //! - `replay`: applies a log to a store, outside a running member.
@@ -9,6 +10,7 @@
 
 pub mod backup;
 pub mod bootstrap;
+pub mod diagnosis;
 pub mod membership;
 pub mod migrate;
 mod replay;

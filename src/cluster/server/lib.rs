@@ -4,11 +4,9 @@
 //! - `http`: the endpoints of both ports.
 //! - `grpc`: the calls of the v3 API.
 //! - `service`: the authorized operations to which `http` and `grpc` translate.
-//! - `compiled_hook`: what the view of the services reads from a site's hook.
 //! - `console`: the page for browsers.
 //! - `discovery`: the discovery service.
 
-mod compiled_hook;
 mod console;
 pub mod discovery;
 mod grpc;

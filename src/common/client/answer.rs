@@ -1,7 +1,8 @@
 //! A response, and the JSON of the keys API in it.
 
 use bytes::Bytes;
-use hyper::header::SERVER;
+use hyper::HeaderMap;
+use hyper::header::{HeaderValue, SERVER};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -12,7 +13,7 @@ use super::error::Error;
 use super::response::{Response, read_number};
 
 /// The prefix of this project's `Server` header.
-pub(super) const SERVER_PREFIX: &[u8] = b"oxetcd/";
+const SERVER_PREFIX: &str = "oxetcd/";
 
 /// The deepest JSON that is parsed: keys have up to 128 levels, each with its node and its list of nodes.
 pub const DEPTH_MAX: usize = 300;
@@ -88,11 +89,7 @@ impl Node {
 
 impl Answer {
     pub(super) fn new(member: Address, response: Response) -> Self {
-        let server = response
-            .headers
-            .get(OWN_SERVER)
-            .or_else(|| response.headers.get(SERVER));
-        let release = server.and_then(|name| name.as_bytes().strip_prefix(SERVER_PREFIX));
+        let release = read_release(&response.headers);
         Self {
             member,
             status: response.status.as_u16(),
@@ -100,9 +97,7 @@ impl Answer {
             raft_index: read_number(&response.headers, "x-raft-index"),
             raft_term: read_number(&response.headers, "x-raft-term"),
             is_oxetcd: release.is_some(),
-            is_too_old: release
-                .and_then(|release| str::from_utf8(release).ok())
-                .is_some_and(oxetcd_fleet::release::is_too_old),
+            is_too_old: release.is_some_and(oxetcd_fleet::release::is_too_old),
             body: response.body,
         }
     }
@@ -165,6 +160,17 @@ impl Answer {
             Err(error) => Err(invalid(error)),
         }
     }
+}
+
+/// Returns the release of oxetcd that has sent a response; none for another server.
+pub(super) fn read_release(headers: &HeaderMap) -> Option<&str> {
+    let server = headers.get(OWN_SERVER).or_else(|| headers.get(SERVER))?;
+    parse_release(server)
+}
+
+/// Returns the release in a header that names a server, if that server is of this project.
+pub(super) fn parse_release(server: &HeaderValue) -> Option<&str> {
+    server.to_str().ok()?.strip_prefix(SERVER_PREFIX)
 }
 
 /// Parse an event. Directories may be nested deeper than serde_json's limit; the depth is checked first, since

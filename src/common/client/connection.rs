@@ -6,7 +6,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::body::{Body as _, Incoming};
-use hyper::client::conn::http2::SendRequest;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, USER_AGENT};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
@@ -21,6 +20,7 @@ use oxetcd_system::net::{ConnectOptions, ProxyRule};
 
 use super::error::{Cause, Failure};
 use super::fallback::FallbackRoute;
+use super::relay::{V3_PREFIX, V3_WATCH};
 use super::request::is_for_keys;
 use super::response::{BODY_BYTES_MAX, Response};
 use super::{Client, Request, v3};
@@ -43,9 +43,6 @@ const IDLE_MAX: usize = 128;
 
 /// The timeout of a request that precedes the real one.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The HTTP/2 connections of a client, one for each member.
-pub(super) type Channels = Mutex<Vec<(Address, SendRequest<Full<Bytes>>)>>;
 
 #[doc(hidden)]
 impl Client {
@@ -98,8 +95,8 @@ pub(super) struct Transport {
     pub(super) tls: Mutex<Connector>,
     proxy: ProxyRule,
     pub(super) options: ConnectOptions,
-    /// The connections for v3 calls; none if those use the gateway.
-    pub(super) channels: Option<Channels>,
+    /// The connections for v3 calls.
+    pub(super) channels: v3::Channels,
     pub(super) message_limits: MessageLimits,
     /// The longest body that is read.
     pub(super) body_bytes_max: usize,
@@ -131,7 +128,7 @@ impl Transport {
             tls: Mutex::default(),
             proxy: ProxyRule::Direct,
             options: OPTIONS,
-            channels: None,
+            channels: v3::Channels::default(),
             message_limits: MessageLimits::default(),
             claim: None,
             asks_for_output: false,
@@ -153,6 +150,17 @@ impl Transport {
     /// Returns whether `member` is shown the certificate of this host.
     pub(super) fn shows_host_certificate(&self, member: &Address) -> bool {
         lock(&self.fallback).find_connector(member).is_some()
+    }
+
+    /// Returns whether requests to `member` have the header [`AS_HOST`].
+    pub(super) fn asks_as_host(&self, member: &Address) -> bool {
+        self.acts_as_host || self.shows_host_certificate(member)
+    }
+
+    /// Returns the TLS settings for `member`.
+    pub(super) fn find_connector(&self, member: &Address) -> Connector {
+        let of_host = lock(&self.fallback).find_connector(member).cloned();
+        of_host.unwrap_or_else(|| lock(&self.tls).clone())
     }
 
     /// Sends the credentials to `member` from now on.
@@ -270,13 +278,12 @@ impl Transport {
     }
 
     async fn connect(&self, member: &Address) -> Result<Connection, Failure> {
-        let of_host = lock(&self.fallback).find_connector(member).cloned();
-        let tls = of_host.unwrap_or_else(|| lock(&self.tls).clone());
+        let tls = self.find_connector(member);
         let opened = Box::pin(Connection::open(member, &tls, &self.proxy, self.options)).await;
         opened.map_err(|error| Failure::unsent(Cause::Connect(error)))
     }
 
-    pub(super) fn to_failure(&self, member: &Address, error: &SendError) -> Failure {
+    fn to_failure(&self, member: &Address, error: &SendError) -> Failure {
         // In TLS 1.3 the verdict on the client's certificate follows the handshake.
         lock(&self.tls).failures.record(member, &error.error);
         Failure {
@@ -314,14 +321,10 @@ impl Transport {
             .method(request.method.clone())
             .uri(self.add_parameters(target))
             .header(USER_AGENT, OWN_AGENT);
-        let authorization = match request.target.as_str() {
-            v3::AUTHENTICATE if !self.trusts(member) => {
-                let cause = format!("{member} is not a member, and is not sent the password");
-                return Err(Failure::unsent(Cause::Connection(cause)));
-            }
-            v3::AUTHENTICATE => None,
-            target if target.starts_with(v3::PREFIX) => self.login.token(),
-            _ => lock(&self.authorization).clone(),
+        let authorization = if request.target.starts_with(V3_PREFIX) {
+            self.login.token()
+        } else {
+            lock(&self.authorization).clone()
         };
         if let Some(authorization) = authorization
             && self.trusts(member)
@@ -334,10 +337,10 @@ impl Transport {
         if let Some(claim) = self.claim.as_ref().filter(|_| !request.method.is_safe()) {
             message = message.header(CLAIM_HEADER, claim);
         }
-        if self.acts_as_host || self.shows_host_certificate(member) {
+        if self.asks_as_host(member) {
             message = message.header(AS_HOST.0, AS_HOST.1);
         }
-        if request.target == v3::WATCH {
+        if request.target == V3_WATCH {
             // A member that loses its leader ends the stream.
             message = message.header("Grpc-Metadata-Hasleader", "true");
         }

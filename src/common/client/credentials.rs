@@ -39,6 +39,7 @@ impl Client {
         self.set_user(user);
         *lock(&self.transport.tls) = tls;
         self.transport.pool.clear();
+        self.transport.channels.clear();
         self.reloads.send_replace(());
         true
     }

@@ -41,7 +41,7 @@ impl Client {
             match self.download_from(member, request, taken).await {
                 Ok(answer) => return Ok(answer),
                 Err(failure) => {
-                    (self.observer)(Step::Failure(member, &failure.cause));
+                    self.report(Step::Failure(member, &failure.cause));
                     tried.push((member.clone(), failure.cause));
                 }
             }

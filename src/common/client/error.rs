@@ -96,6 +96,7 @@ pub enum Cause {
 }
 
 /// A failed request to one member, and how far it got.
+#[derive(Clone)]
 pub(super) struct Failure {
     /// Whether the member may have received the request.
     pub(super) sent: bool,

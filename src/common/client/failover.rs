@@ -43,6 +43,17 @@ impl Client {
         }
     }
 
+    /// Does the same before a request is sent, if `member` is only known from a list.
+    pub(super) async fn probe_if_learned(&self, member: &Address) -> Result<(), Failure> {
+        if !self.is_learned(member) {
+            return Ok(());
+        }
+        let probed = self.transport.probe(member, "/v2/machines").await;
+        probed
+            .and_then(|response| self.check_same_cluster(&response))
+            .map_err(Failure::unsent)
+    }
+
     /// Fails if `member` would give this caller other rights than the unix socket did.
     pub(super) async fn check_same_rights(&self, member: &Address) -> Result<(), Failure> {
         let is_identified = self.has_user() || self.transport.shows_host_certificate(member);

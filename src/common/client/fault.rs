@@ -1,9 +1,7 @@
 //! The classification of failed requests, by status and body. A reverse proxy may have replaced any header.
 
-use tonic::Code;
-
 use super::error_code::is_temporary;
-use super::{Answer, ApiError, Error, v3};
+use super::{Answer, ApiError, Error};
 
 /// The reason why a request has failed, as far as it decides what to do next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,27 +52,6 @@ impl Error {
             Self::Api(error) if is_temporary(error.error_code) => Fault::Unavailable,
             Self::Api(_) => Fault::Refused,
             Self::InvalidResponse { status, .. } => classify(*status, None),
-        }
-    }
-}
-
-impl v3::Error {
-    /// Classifies the error. A limit of the server or a full quota counts as an outage.
-    pub fn fault(&self) -> Fault {
-        match self {
-            Self::Client(error) => error.fault(),
-            _ if self.is_transient() => Fault::Unavailable,
-            _ if self.is_too_large() => Fault::Refused,
-            Self::Status {
-                code: Code::ResourceExhausted | Code::Unknown | Code::Internal,
-                ..
-            } => Fault::Unavailable,
-            Self::NotServed(_)
-            | Self::Status {
-                code: Code::Unimplemented,
-                ..
-            } => Fault::Unsupported,
-            Self::Status { .. } | Self::Compacted(_) | Self::Replaced(_) => Fault::Refused,
         }
     }
 }

@@ -14,6 +14,7 @@ use oxetcd_fleet::hook_keys::{
 };
 use oxetcd_fleet::release::is_too_old;
 
+use super::answer::parse_release;
 use super::response::Response;
 use super::{Answer, Client, Error, Fault, RecordError, Request, records};
 
@@ -126,11 +127,8 @@ impl Client {
 
 /// Returns whether the nearest server checks its connections. Every release replaces `Server` in what it forwards.
 fn is_from_checking_server(response: &Response) -> bool {
-    let server = response
-        .headers
-        .get(SERVER)
-        .and_then(|name| name.to_str().ok());
-    let release = server.and_then(|name| name.strip_prefix("oxetcd/"));
+    // `Answer` describes the member behind a reverse proxy, and not that proxy.
+    let release = response.headers.get(SERVER).and_then(parse_release);
     release.is_some_and(|release| !is_too_old(release))
 }
 

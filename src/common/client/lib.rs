@@ -113,7 +113,7 @@ pub struct Client {
     preferred: AtomicUsize,
     transport: Transport,
     liveness: liveness::Liveness,
-    observer: fn(Step<'_>),
+    observer: Option<fn(Step<'_>)>,
     /// Replaces the timeout of a request that has one.
     timeout: Option<Duration>,
     /// The cluster's id in the last response that had one.
@@ -147,7 +147,7 @@ impl Client {
             liveness: liveness::Liveness::default(),
             sync_due: Mutex::default(),
             preferred: AtomicUsize::new(0),
-            observer: |_| {},
+            observer: None,
             timeout: None,
             cluster_id: Mutex::new(None),
             sends_idempotency_key: false,
@@ -191,7 +191,10 @@ impl Client {
     /// Call `observer` with each step.
     #[must_use]
     pub fn with_observer(self, observer: fn(Step<'_>)) -> Self {
-        Self { observer, ..self }
+        Self {
+            observer: Some(observer),
+            ..self
+        }
     }
 
     /// The members it knows.
@@ -296,7 +299,13 @@ impl Client {
 
     /// Report a request to the observer.
     fn observe(&self, member: &Address, request: &Request) {
-        (self.observer)(Step::Request(member, request));
+        self.report(Step::Request(member, request));
+    }
+
+    fn report(&self, step: Step<'_>) {
+        if let Some(observer) = self.observer {
+            observer(step);
+        }
     }
 
     /// Send a request and return the response of the first member that responds. The next member is tried if
@@ -374,7 +383,7 @@ impl Client {
             self.observe(member, request);
             let outcome = self.send_to(member, request).await;
             if let Err(failure) = &outcome {
-                (self.observer)(Step::Failure(member, &failure.cause));
+                self.report(Step::Failure(member, &failure.cause));
             }
             match outcome {
                 // The refusal of a repetition says nothing about the first attempt.
@@ -436,15 +445,18 @@ impl Client {
     /// Sends a request with the present certificate, and without a check of the caller's rights.
     async fn send_unchecked(&self, member: &Address, request: &Request) -> Result<Answer, Failure> {
         let is_learned = self.is_learned(member);
-        if is_learned && request.method != Method::GET {
-            let probed = self.transport.probe(member, "/v2/machines").await;
-            probed
-                .and_then(|response| self.check_same_cluster(&response))
-                .map_err(Failure::unsent)?;
+        if request.method != Method::GET {
+            self.probe_if_learned(member).await?;
         }
         let mut request = request.clone();
         request.timeout = request.timeout.map(|limit| self.timeout.unwrap_or(limit));
-        let (responder, response) = self.follow_redirects(member, &request).await?;
+        let (responder, response) = match self.follow_redirects(member, &request).await {
+            Ok(responded) => responded,
+            Err(failure) => {
+                let response = Box::pin(self.answer_for_grpc_port(member, failure)).await?;
+                (member.clone(), response)
+            }
+        };
         if is_learned {
             self.check_same_cluster(&response).map_err(Failure::sent)?;
         }

@@ -8,7 +8,7 @@ use oxetcd_base::util::backoff::Backoff;
 use oxetcd_base::util::mutex::lock;
 use oxetcd_system::net::http::OWN_SERVER;
 
-use super::answer::SERVER_PREFIX;
+use super::answer::parse_release;
 use super::fault::is_proxy_outage;
 use super::response::Response;
 use super::{Answer, Client};
@@ -61,7 +61,7 @@ impl Client {
     pub(super) fn note_proxy(&self, responder: &Address, response: &Response) {
         // A worker puts its own release there, and passes streams on at once.
         let server = response.headers.get("server");
-        let is_replaced = !server.is_some_and(|name| name.as_bytes().starts_with(SERVER_PREFIX));
+        let is_replaced = server.and_then(parse_release).is_none();
         if is_replaced && response.headers.contains_key(OWN_SERVER) && !self.is_proxy(responder) {
             lock(&self.proxies).push(responder.clone());
         }

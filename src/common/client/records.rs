@@ -1,5 +1,7 @@
 //! Rollouts and drains.
 
+use std::time::Duration;
+
 use futures_util::future::select_ok;
 use hyper::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -8,10 +10,13 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use oxetcd_base::cluster::Address;
+use oxetcd_fleet::report::events::{EVENTS_PATH, EventQuery, EventResults};
 use oxetcd_fleet::report::inputs::{
     RENDERING_HOOKS_PATH, RenderingHook, UNCHECKED_HOOKS_PATH, UncheckedHook,
 };
+use oxetcd_fleet::report::restarts::{HostRestartResult, RestartQuery};
 use oxetcd_fleet::report::{TEMPLATES_PATH, TemplateUse};
+use oxetcd_fleet::rollout::WholeChangeQuery;
 use oxetcd_fleet::rollout::order::{Clearance, OrderQuery};
 use oxetcd_fleet::rollout::{
     self, Cause, ChangeProgress, DrainCommand, Group, HostDrains, HostStep, OperatorCommand,
@@ -347,6 +352,27 @@ impl Client {
         parse(&self.post_json("/v2/rollouts/progress", query).await?)
     }
 
+    /// Waits for up to a second until the event hooks of some keys have results, and returns their states.
+    pub async fn await_events(&self, query: &EventQuery) -> Result<EventResults, RecordError> {
+        parse(&self.post_json(EVENTS_PATH, query).await?)
+    }
+
+    /// Does the same as [`Self::fetch_progress`], but first waits up to `limit` for the final
+    /// outcome of the change. A member may also respond at once.
+    pub async fn await_outcome(
+        &self,
+        query: &ProgressQuery,
+        limit: Duration,
+    ) -> Result<ChangeProgress, RecordError> {
+        let path = format!("/v2/rollouts/progress?waitMs={}", limit.as_millis());
+        parse(&self.post_json(&path, query).await?)
+    }
+
+    /// Returns whether a whole change has written the keys of a hook.
+    pub async fn has_whole_change(&self, query: &WholeChangeQuery) -> Result<bool, RecordError> {
+        parse(&self.post_json("/v2/rollouts/whole", query).await?)
+    }
+
     /// Begins or ends the pause of a rollout.
     pub async fn set_pause(&self, group: &Group, is_paused: bool) -> Result<(), RecordError> {
         let verb = if is_paused { "pause" } else { "unpause" };
@@ -357,6 +383,14 @@ impl Client {
     /// Begins a restart.
     pub async fn restart(&self, restart: &RestartRequest) -> Result<(), RecordError> {
         expect_accepted(&self.post_json("/v2/rollouts/restart", restart).await?)
+    }
+
+    /// Lists the hosts of a hook without turns, or orders its restart and waits for up to a second.
+    pub async fn restart_plainly(
+        &self,
+        query: &RestartQuery,
+    ) -> Result<Vec<HostRestartResult>, RecordError> {
+        parse(&self.post_json("/v2/rollouts/plain-restart", query).await?)
     }
 
     /// Ends all that a host holds up, and returns whether there was anything.

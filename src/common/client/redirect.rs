@@ -70,6 +70,16 @@ impl Client {
         Err(Failure::unsent(Cause::TooManyRedirects))
     }
 
+    /// Returns the leader to which `member` redirects plain requests, if `member` is a standby.
+    pub(super) async fn find_redirect_target(&self, member: &Address) -> Option<Address> {
+        let request = Request::page("/v2/machines");
+        let (server, _) = self.follow_redirects(member, &request).await.ok()?;
+        if server == *member {
+            return None;
+        }
+        Some(server)
+    }
+
     /// Checks, without the password, that the leader named by a standby of `cluster` is a member of it.
     async fn is_member_of(&self, server: &Address, cluster: Option<&str>) -> Result<bool, Failure> {
         if cluster.is_none() {

@@ -23,10 +23,14 @@ use oxetcd_base::cluster::Address;
 
 use super::error::Cause;
 use super::response::Response;
-use super::{Body, Client, Error, Request, v3};
+use super::{Body, Client, Error, Request};
 
 /// The timeout for the head of a member's response. The body has none, because it may be a watch.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// The prefix of the paths at which a browser uses the v3 API, and the path of its watch.
+pub(super) const V3_PREFIX: &str = "/v3/";
+pub(super) const V3_WATCH: &str = "/v3/watch";
 
 const REQUEST_BYTES_MAX: usize = 1 << 20;
 
@@ -105,7 +109,7 @@ async fn open_at_any(client: &Client, request: &Request) -> Result<Reply, Error>
 }
 
 async fn open_at(client: &Client, member: &Address, request: &Request) -> Result<Reply, Cause> {
-    if request.target.starts_with(v3::PREFIX) {
+    if request.target.starts_with(V3_PREFIX) {
         let login = client.log_in_now().await;
         login.map_err(|error| Cause::Connection(error.to_string()))?;
     }

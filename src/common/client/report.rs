@@ -14,6 +14,7 @@ use tokio::time::{timeout, timeout_at};
 use oxetcd_base::cluster::Address;
 use oxetcd_base::util::tick::{next_tick, wait_for_tick};
 use oxetcd_fleet::contact::{CONTACT_PATH, ContactSurvey};
+use oxetcd_fleet::report::restarts::RestartOrder;
 use oxetcd_fleet::report::{
     Items, OWN_REPORT_PATH, Push, Report, STATUS_PATH, WITHOUT_HOOKS, to_json,
 };
@@ -46,6 +47,7 @@ const FINISH_TIMEOUT: Duration = Duration::from_millis(500);
 pub struct Publisher {
     /// The items, and the seconds for which they are valid.
     status: watch::Sender<(Items, u16)>,
+    orders: watch::Receiver<Vec<RestartOrder>>,
 }
 
 impl Publisher {
@@ -58,10 +60,22 @@ impl Publisher {
     pub fn start_with_interval(client: &Arc<Client>, interval: Duration) -> Self {
         let interval = interval.clamp(INTERVAL, INTERVAL_MAX);
         let (status, changes) = watch::channel((Items::default(), TTL));
+        let (sender, orders) = watch::channel(Vec::new());
         if let Some(source) = random_key() {
-            tokio::spawn(publish(Arc::clone(client), source, interval, changes));
+            tokio::spawn(publish(
+                Arc::clone(client),
+                source,
+                interval,
+                changes,
+                sender,
+            ));
         }
-        Self { status }
+        Self { status, orders }
+    }
+
+    /// Returns a channel with the orders of restarts that the daemon has last responded with.
+    pub fn watch_orders(&self) -> watch::Receiver<Vec<RestartOrder>> {
+        self.orders.clone()
     }
 
     /// Replaces the items of this process.
@@ -90,6 +104,7 @@ async fn publish(
     source: String,
     interval: Duration,
     mut changes: watch::Receiver<(Items, u16)>,
+    orders: watch::Sender<Vec<RestartOrder>>,
 ) {
     let mut is_open = changes.changed().await.is_ok();
     let daemon = client.local_daemon();
@@ -110,7 +125,12 @@ async fn publish(
                 retired: Vec::new(),
                 items,
             };
-            let _ = timeout(INTERVAL, deliver(socket, &mut connection, push)).await;
+            let delivered = timeout(INTERVAL, deliver(socket, &mut connection, push)).await;
+            let response = delivered.ok().and_then(Result::ok).unwrap_or_default();
+            let latest: Vec<RestartOrder> = serde_json::from_slice(&response).unwrap_or_default();
+            if *orders.borrow() != latest {
+                orders.send_replace(latest);
+            }
         }
         if ttl == 0 {
             return;
@@ -135,10 +155,12 @@ async fn wait_until_due(connection: Option<&mut Connection>, interval: Duration)
     }
 }
 
-/// Pushes a status on the `kept` connection or, if that fails, on a new one.
-async fn deliver(socket: &Address, kept: &mut Option<Connection>, push: Push) -> io::Result<()> {
-    if kept.is_some() && put_status(socket, kept, &push).await.is_ok() {
-        return Ok(());
+/// Pushes a status on the `kept` connection or, if that fails, on a new one. Returns the response.
+async fn deliver(socket: &Address, kept: &mut Option<Connection>, push: Push) -> io::Result<Bytes> {
+    if kept.is_some()
+        && let Ok(response) = put_status(socket, kept, &push).await
+    {
+        return Ok(response);
     }
     put_status(socket, kept, &push).await
 }
@@ -178,7 +200,7 @@ async fn exchange(
 pub async fn push(endpoints: &[Address], push: Push) -> io::Result<()> {
     let socket = LocalDaemon::find(endpoints).socket();
     let socket = socket.ok_or_else(unknown_socket)?;
-    deliver(&socket, &mut None, push).await
+    deliver(&socket, &mut None, push).await.map(drop)
 }
 
 /// Tells the daemon that the stopped announcer of `service` will not return.
@@ -191,7 +213,7 @@ pub async fn report_retirement(client: &Client, service: &str) -> io::Result<()>
         retired: vec![service.to_owned()],
         items: Items::default(),
     };
-    deliver(&socket, &mut None, push).await
+    deliver(&socket, &mut None, push).await.map(drop)
 }
 
 /// Reads the report of this host from its daemon, without the statuses of the hooks.
@@ -230,7 +252,7 @@ async fn put_status(
     socket: &Address,
     kept: &mut Option<Connection>,
     push: &Push,
-) -> io::Result<()> {
+) -> io::Result<Bytes> {
     send_within(
         INTERVAL,
         socket,
@@ -239,8 +261,7 @@ async fn put_status(
         STATUS_PATH,
         to_json(push),
     )
-    .await?;
-    Ok(())
+    .await
 }
 
 /// Sends one request. It follows no redirect, because the request is about this host.

@@ -22,7 +22,7 @@ impl Client {
         let status: SiteStatus = parse(&response)?;
 
         // An older cluster would ignore some of a site's settings.
-        if response.is_too_old || status.cluster_version < ClusterVersion::V9.0 {
+        if response.is_too_old || status.cluster_version < ClusterVersion::OLDEST_SERVED.0 {
             return Err(records::refuse_old_cluster(&response.member));
         }
         Ok(status)

@@ -59,7 +59,7 @@ impl Client {
                     return Ok(list);
                 }
                 Err(cause) => {
-                    (self.observer)(Step::Failure(&member, &cause));
+                    self.report(Step::Failure(&member, &cause));
                     tried.push((member, cause));
                 }
             }

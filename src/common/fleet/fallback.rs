@@ -1,4 +1,4 @@
-//! The way to the members for an announcer whose host's daemon has stopped.
+//! The way to the members for root on a host: for an announcer whose daemon has stopped, and for `endpoint health`.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,6 +12,8 @@ pub const FALLBACK_PATH: &str = "/v2/local/fallback";
 pub struct Fallback {
     /// The client URLs of the members.
     pub members: Vec<String>,
+    /// Whether the daemon forwards to these members. Otherwise it is a member itself, and they are the others.
+    pub is_forwarding: bool,
     /// The host's own credentials, if it uses managed TLS.
     pub credentials: Option<String>,
 }

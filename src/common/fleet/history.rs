@@ -138,6 +138,9 @@ pub struct ApplyRequest {
 }
 
 impl WantedKeys {
+    /// The `file` of a single key whose writer waits for the hooks, which therefore act at once.
+    pub const AWAITED: &str = "--wait";
+
     /// Returns the key of a change that has one key and no prefix, as `etcdctl set --wait` sends it.
     /// Such a change owns nothing, and leaves all other keys alone.
     pub fn single_key(&self) -> Option<&str> {
@@ -226,6 +229,9 @@ pub struct HistoryEntry {
     pub api: Option<Api>,
     /// The v2 index or v3 revision of the store just after the change.
     pub index: u64,
+    /// The index of the first write, if the change spans several v2 indices.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_index: Option<u64>,
     /// The number of changed keys that match the query and that the caller may read.
     pub key_count: usize,
     pub keys: Vec<KeyDiff>,

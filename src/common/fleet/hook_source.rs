@@ -12,7 +12,7 @@ use oxetcd_base::api::Api;
 pub const SOURCE_NAME: &str = "hooks-from";
 
 /// The version of the hook settings that this release knows. Raise it in a release that adds one.
-pub const HOOK_SCHEMA: u32 = 4;
+pub const HOOK_SCHEMA: u32 = 5;
 
 /// A host's report on loading hooks from cluster keys (the `hooks-from` setting).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -121,7 +121,13 @@ impl RejectedHook {
             Rejection::Shadowed => "shadowed by a local hook",
             Rejection::Refused => "refused",
         };
-        format!("{verdict}: {}", self.reason)
+        let remedy = match self.kind {
+            Rejection::Shadowed => {
+                "; remove that file, and take the hook out of the host's cloud-config, which would write it again"
+            }
+            Rejection::Invalid | Rejection::Duplicate | Rejection::Refused => "",
+        };
+        format!("{verdict}: {}{remedy}", self.reason)
     }
 }
 

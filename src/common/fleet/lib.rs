@@ -8,6 +8,7 @@
 //! - `services`: the view of the services.
 //! - `history`: past changes of keys, and atomic writes of several keys.
 //! - `site`, `site_names`: the assignments of a site, and the names that its author knows.
+//! - `compiled_hook`: what hosts and members both read from the hook of a site's service.
 //! - `hook_keys`, `hook_source`: hooks that are stored in keys.
 //! - `copies`: the limits of the files that hooks copy from keys.
 //! - `masking`: hides a site's secrets in the output of commands.
@@ -15,6 +16,7 @@
 //! - `release`: the oldest release that is supported beside this one.
 //! - `migrate`: the failures and the records that earlier releases have stored.
 
+pub mod compiled_hook;
 pub mod contact;
 pub mod copies;
 pub mod fallback;

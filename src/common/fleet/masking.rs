@@ -83,7 +83,8 @@ impl Secrets {
         masked
     }
 
-    fn add_text(&mut self, text: &str) {
+    /// Adds each line of `text`.
+    pub fn add_text(&mut self, text: &str) {
         for line in text.split(LINE_BREAKS).map(str::trim) {
             if line.len() < MASKED_BYTES_MIN || !self.lines.insert(line.to_owned()) {
                 continue;

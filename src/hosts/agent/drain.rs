@@ -162,6 +162,15 @@ impl Daemon {
             }
         };
 
+        // The local server may be etcd, at a port that serves only gRPC and so cannot say that it has no drains.
+        let daemon = self.client.members();
+        if daemon
+            .iter()
+            .any(|address| self.cluster.reaches_other_etcd(address))
+        {
+            return Ok(Checked::Inapplicable);
+        }
+
         // Retry with all endpoints, even the local daemon that has just failed. That daemon could
         // be a standby, which can still redirect a request that it cannot forward.
         self.fetch_by_name(name, &members).await.or(Err(error))

@@ -6,8 +6,12 @@ use std::sync::{LazyLock, OnceLock};
 use nix::unistd::{User, geteuid};
 use tokio::process::Command;
 
-/// The environment variable that decides whether `etcdctl get` reads v2 or v3 keys. It is set to
-/// `2` for child commands, such as a hook's, so that they behave the same on every host.
+/// The environment variable that decides whether `etcdctl get` reads v2 or v3 keys. Child commands, such as
+/// a hook's, do not inherit it.
+pub const API: &str = "ETCDCTL_API";
+
+/// The environment variable with the default of [`API`]. It is set to `2` for child commands, so that they
+/// behave the same on every host.
 pub const DEFAULT_API: &str = "ETCDCTL_DEFAULT_API";
 
 /// Variables of systemd's notification protocol; a command does not inherit them.
@@ -64,5 +68,5 @@ fn list_login_variables(account: &User) -> [(&'static str, &OsStr); 3] {
 /// Also adds the variables that were passed to `export_variables`.
 pub fn use_own_api(command: &mut Command) -> &mut Command {
     let exported = EXPORTED.get().into_iter().flatten().cloned();
-    command.env(DEFAULT_API, "2").envs(exported)
+    command.env_remove(API).env(DEFAULT_API, "2").envs(exported)
 }

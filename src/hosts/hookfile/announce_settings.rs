@@ -29,7 +29,7 @@ pub enum Kind {
 }
 
 /// The argument name and type of each setting. `unit` is omitted, because `etcd-announce@.service` sets it.
-pub const SETTINGS: [(&str, Kind); 13] = [
+pub const SETTINGS: [(&str, Kind); 14] = [
     ("key", Kind::Text),
     ("value", Kind::Text),
     ("api", Kind::Api),
@@ -43,6 +43,7 @@ pub const SETTINGS: [(&str, Kind); 13] = [
     ("stop-delay", Kind::Delay),
     ("redundant", Kind::Boolean),
     ("ephemeral", Kind::Boolean),
+    ("ignore-drain", Kind::Boolean),
 ];
 
 /// Returns the environment variable for a setting, such as `ETCD_ANNOUNCE_REDUNDANT` for

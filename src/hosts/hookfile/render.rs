@@ -29,6 +29,15 @@ pub enum PrepareError {
     #[error("{0}")]
     Source(HookError),
     #[error(
+        "the template {0} is empty; restore its content, or write `inline: \"\"` for an empty file"
+    )]
+    EmptySource(PathBuf),
+    /// The template whose file an upgrade would change, because it has become strict.
+    #[error(
+        "{0}: the result differs now that templates are strict; set `strict: true` to accept the new file, or `strict: false` to keep the old one"
+    )]
+    NewlyStrict(String),
+    #[error(
         "the template key {0} has no value, or may not be read; set it, or correct `source-key`"
     )]
     MissingKey(String),
@@ -73,6 +82,30 @@ impl PrepareError {
             return None;
         };
         error.summary()
+    }
+
+    /// Names a common cause for the status line, which must quote neither a key nor a template.
+    pub fn describe_kind(&self) -> Option<&'static str> {
+        if let Self::Render(SandboxError::Template(cause)) = self
+            && cause.is_type_mistake
+        {
+            return Some("it has a type mistake");
+        }
+
+        match self {
+            Self::MissingKey(_) => Some("its source-key has no value"),
+            Self::EmptySource(_) => Some("its source is empty"),
+            Self::NewlyStrict(_) => Some("its result depends on `strict`, so set that"),
+            Self::Source(_)
+            | Self::Unusable(..)
+            | Self::NotText(..)
+            | Self::TooMuchText(_)
+            | Self::Refused(..)
+            | Self::Copy(_)
+            | Self::Render(_)
+            | Self::Claim(_)
+            | Self::Lost(_) => None,
+        }
     }
 
     /// Returns whether the cause is a type mistake, or an unknown filter, test or function.
@@ -155,7 +188,11 @@ impl Templates<'_> {
         let (name, text) = match &template.text {
             TemplateText::File(path) => {
                 let path = self.directory.join(path);
-                (path.display().to_string(), (self.read_file)(&path)?)
+                let text = (self.read_file)(&path)?;
+                if text.is_empty() {
+                    return Err(PrepareError::EmptySource(path));
+                }
+                (path.display().to_string(), text)
             }
             TemplateText::Key(key) => {
                 let value = tree.and_then(|tree| tree.find(&clean(key))?.bytes());
@@ -178,10 +215,7 @@ impl Templates<'_> {
             self.environment.clone()
         };
 
-        let options = Options {
-            is_ansible: template.syntax == Syntax::Ansible,
-            is_strict: self.hook.files.is_strict,
-        };
+        let options = to_options(self.hook, template, &text);
         Ok(JobTemplate {
             name,
             text,
@@ -189,6 +223,16 @@ impl Templates<'_> {
             options,
             environment,
         })
+    }
+}
+
+/// Returns the options of the engine for a `template` of `hook`, whose text is `text`.
+fn to_options(hook: &Hook, template: &Template, text: &str) -> Options {
+    let is_ansible = template.syntax == Syntax::Ansible;
+    Options {
+        is_ansible,
+        is_strict: hook.files.is_strict_for(text),
+        breaks_ties_by_name: !is_ansible && !hook.was_strict() && hook.files.vars.is_empty(),
     }
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use oxetcd_base::access::site_layout as layout;
+use oxetcd_fleet::compiled_hook::has_announcer;
 use oxetcd_fleet::history::ByteString;
 
 use crate::compile::Compiled;
@@ -64,7 +65,7 @@ fn convert_hook(stored: &ByteString, site: &str, service: &str) -> String {
 /// Drops the template of the announcer's unit, which releases up to 0.8.0 have added to the `files`
 /// of each service with a unit.
 pub(crate) fn drop_announcer_item(hook: &mut Value, site: &str, service: &str) {
-    if hook.pointer("/site/unit").is_none() {
+    if !has_announcer(hook) {
         return;
     }
 

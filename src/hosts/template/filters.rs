@@ -269,6 +269,7 @@ fn add_quoting(engine: &mut Environment<'static>) {
     let is = |check: fn(&str) -> bool| move |value: &Value| value.as_str().is_some_and(check);
     engine.add_test("address", is(quote::is_address));
     engine.add_test("host", is(quote::is_host));
+    engine.add_test("ip", is(quote::is_ip));
     engine.add_test("name", is(quote::is_name));
 }
 

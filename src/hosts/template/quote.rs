@@ -1,6 +1,6 @@
 //! Template tests and filters that validate or quote values for configuration files. This module does no I/O.
 
-use std::net::Ipv6Addr;
+use std::net::{IpAddr, Ipv6Addr};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum NotQuotable {
@@ -29,6 +29,20 @@ pub(crate) fn is_host(text: &str) -> bool {
         Some(inside) => inside.parse::<Ipv6Addr>().is_ok(),
         None => is_name(text) && !text.contains('_') && !is_malformed(text),
     }
+}
+
+/// Returns whether a string is an IPv4 or IPv6 address, or a network such as `10.0.0.0/8`.
+pub(crate) fn is_ip(text: &str) -> bool {
+    let Some((address, length)) = text.split_once('/') else {
+        return text.parse::<IpAddr>().is_ok();
+    };
+    let (Ok(address), Ok(bits)) = (address.parse::<IpAddr>(), length.parse::<u8>()) else {
+        return false;
+    };
+
+    // Refuse `+8` and `08`, which some programs reject or read as octal.
+    let bits_max = if address.is_ipv4() { 32 } else { 128 };
+    bits <= bits_max && bits.to_string() == length
 }
 
 /// Returns whether a host has an empty or overlong label, or is a mistyped IPv4 address.
@@ -159,6 +173,39 @@ mod tests {
             assert!(!is_address(bad), "{bad}");
         }
         assert!(is_name("web_1.a") && !is_name(".a") && !is_name("a/b") && !is_name("ä"));
+    }
+
+    #[test]
+    fn an_ip_is_an_address_or_a_network() {
+        for good in [
+            "192.0.2.1",
+            "2001:db8::1",
+            "10.0.0.0/8",
+            "::/0",
+            "::ffff:192.0.2.1/128",
+        ] {
+            assert!(is_ip(good), "{good}");
+        }
+        for bad in [
+            "",
+            "unknown",
+            "10.1",
+            "010.0.0.1",
+            "10.0.0.256",
+            "10.0.0.1:80",
+            "[::1]",
+            "fe80::1%eth0",
+            "10.0.0.0/",
+            "10.0.0.0/33",
+            "::/129",
+            "10.0.0.0/+8",
+            "10.0.0.0/08",
+            "10.0.0.0/8/8",
+            "10.0.0.1\n",
+            " 10.0.0.1",
+        ] {
+            assert!(!is_ip(bad), "{bad}");
+        }
     }
 
     #[test]

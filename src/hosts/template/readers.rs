@@ -23,11 +23,15 @@ const KEYS_PER_FUEL: u64 = 4;
 pub(crate) fn add(engine: &mut Environment<'static>, tree: &Arc<Tree>) {
     let of = Arc::clone(tree);
     engine.add_function("get", move |key: &Value, default: Option<Value>| {
-        let node = of.find(&to_key(&of, key)?);
+        let key = to_key(&of, key)?;
+        let node = of.find(&key);
         if let Some(node) = node.filter(|node| node.binary.is_some()) {
             return Err(invalid(node.describe_binary()));
         }
         let value = node.and_then(|node| trace::read(node));
+        if value.is_none() {
+            trace::check_missing(&of, &key)?;
+        }
         Ok::<_, Error>(value.map(Value::from).or(default).unwrap_or_default())
     });
 

@@ -402,6 +402,17 @@ pub(crate) fn check_watched(tree: &Tree, key: &str) -> Result<String, Error> {
     })
 }
 
+/// Fails if the normalized `key`, which has no value in `tree`, may have one that the user cannot read.
+pub(crate) fn check_missing(tree: &Tree, key: &str) -> Result<(), Error> {
+    if tree.is_unreadable(key) {
+        return Err(invalid(format!(
+            "the user may not read {}, so it is not known whether that key has a value; grant the whole prefix that the hook watches",
+            show_key(tree, key)
+        )));
+    }
+    Ok(())
+}
+
 /// Replaces a MiniJinja error message with a generic text if the message quotes operand values,
 /// which may be secret. Returns any other message unchanged.
 pub(crate) fn remove_operands(message: &str) -> &str {

@@ -6,4 +6,5 @@ coreos:
 #> ETCD_NAME=host1
 #> ETCD_PROXY=on
 #> ETCD_PEERS=10.0.0.1:7001,10.0.0.2:7001,10.0.0.3:7001
+#> run systemctl start --no-block web.service
 #> run systemctl start --no-block etcd-announce@web.service

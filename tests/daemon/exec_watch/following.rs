@@ -116,16 +116,13 @@ fn two_hooks_do_not_write_one_file() {
 fn hooks_that_will_not_work_are_named() {
     let site = Site::new(&[]);
     site.write("hooks.d/web.yml", "");
-    site.hook_with(
-        "h",
-        &json!({"dest": site.path("none/h"), "inline": "x", "check": ["true"]}),
-    );
+    site.hook_with("h", &json!({"dest": site.path("none/h"), "inline": "x"}));
     let missing = format!(
         "the directory {} does not exist",
         site.path("none").display()
     );
     let said = site.shell("etcdctl hook check --dir hooks.d").err;
-    for part in [&missing, "web.yml is not read", "has no {{path}}"] {
+    for part in [&missing, "web.yml is not read"] {
         assert!(said.contains(part), "{said}");
     }
     assert!(

@@ -48,14 +48,11 @@ fn a_setting_that_needs_oxetcd_fails_the_check_on_etcd() {
 }
 
 #[test]
-fn only_oxetcd_gets_the_advice_to_add_a_rollout() {
+fn implied_turns_do_not_need_oxetcd() {
     let (site, etcd) = (Site::new(&[]), start_etcd());
     site.write("hooks.d/h.yaml", &format!("{HOOK}api: v3"));
 
     for line in ["hook check hooks.d/h.yaml", "hook new web --print"] {
-        let ran = site.shell(&format!("etcdctl {line}"));
-        assert!((ran.out + &ran.err).contains("rollout: {at-once: 1}"));
-
         let ran = run_at(&site, &etcd, line);
         assert_eq!(ran.code, Some(0), "{ran:?}");
         assert!(!format!("{ran:?}").contains("rollout"), "{ran:?}");

@@ -120,7 +120,8 @@ fn a_value_that_is_not_utf_8_is_never_altered() {
     let (site, keys) = start();
     site.write(
         "hooks.d/log.yaml",
-        &LOG.replace("command:", "json: true\ncommand: cat >json;"),
+        &LOG.replace("command:", "json: true\ncommand: cat >json;")
+            .replace("unset}", "unset} | tr '\\377' F"),
     );
     site.v3_hook(
         "encoded",
@@ -128,15 +129,14 @@ fn a_value_that_is_not_utf_8_is_never_altered() {
         "{{ tree(KEY) | map(attribute='base64') | join }}",
     );
     site.v3_hook("text", "/a", "{{ get('/a/k', 'default') }}");
-    let watcher = site.start();
+    let _watcher = site.start();
     site.wait_for_status("3 up to date");
     keys.write(&[(b"/a/k", Some(b"a\xffb"))]);
-    site.wait_for_log(&["set /a/k unset"]);
+    site.wait_for_log(&["set /a/k aFb"]);
     let event: Value = serde_json::from_str(&site.read("json").expect("written")).expect("JSON");
     assert_eq!(event["node"]["valueBase64"], encode(b"a\xffb"));
     assert!(event["node"].get("value").is_none());
     site.wait_for("encoded", &encode(b"a\xffb"));
-    watcher.wait_until_said("ETCD_WATCH_VALUE not set: not UTF-8");
     site.wait_for_status("1 failing");
     assert_eq!(site.read("text").as_deref(), Some("default"));
 }
@@ -178,7 +178,7 @@ fn a_transaction_that_is_interrupted_continues_at_its_place() {
     let (site, keys) = start();
     // The command for /a/y blocks until the file `go` exists, or its hook was killed.
     let blocking = "command: >\n  if [ $ETCD_WATCH_KEY = /a/y ]; then touch blocked; until [ -e go ]; \
-                    do kill -0 $PPID || exit; sleep 0.05; done; fi;";
+                    do kill -0 $PPID 2>>ended || exit; sleep 0.05; done; fi;";
     site.write("hooks.d/log.yaml", &LOG.replace("command:", blocking));
     keys.put("/a/gone", "0");
     let mut watcher = site.start();
@@ -194,7 +194,8 @@ fn a_transaction_that_is_interrupted_continues_at_its_place() {
     site.wait_for("blocked", "");
     watcher.signal("-KILL");
     watcher.end();
-    watcher.wait_until_said("No such process");
+    let ended = || site.read("ended").unwrap_or_default();
+    wait(|| ended().contains("No such process"), ended);
     site.write("go", "");
     let _watcher = site.start();
     keys.put("/a/last", "6");
@@ -348,15 +349,18 @@ fn after_a_restore_only_the_keys_that_differ_are_handled() {
 #[test]
 fn after_a_restore_values_that_are_not_utf_8_are_compared_too() {
     let (mut site, keys) = start();
-    keys.write(&[(b"/a/older", Some(b"\xff\0a"))]);
-    let _watcher = site.follow_own("");
-    keys.write(&[(b"/a/seen", Some(b"\xff\0b")), (b"/a/k", Some(b"\xff1"))]);
+    keys.write(&[(b"/a/older", Some(b"\xffa"))]);
+    let hook = LOG.replace("unset}", "unset} | tr '\\377' F");
+    site.write("hooks.d/log.yaml", &hook);
+    let _watcher = site.start();
+    site.wait_for_status("1 up to date");
+    keys.write(&[(b"/a/seen", Some(b"\xffb")), (b"/a/k", Some(b"\xff1"))]);
     site.0.save();
     keys.write(&[(b"/a/k", Some(b"\xff2"))]);
-    let mut expected = vec!["set /a/seen unset", "set /a/k unset", "set /a/k unset"];
+    let mut expected = vec!["set /a/seen Fb", "set /a/k F1", "set /a/k F2"];
     site.wait_for_log(&expected);
     site.0.restore();
-    expected.push("set /a/k unset");
+    expected.push("set /a/k F1");
     site.wait_for_log(&expected);
     keys.put("/a/last", "1");
     expected.push("set /a/last 1");
@@ -403,7 +407,7 @@ fn a_hook_that_may_not_read_names_the_remedy() {
     watcher.wait_until_said("ETCDCTL_PASSWORD_FILE to a user who may read the prefix \"/a/\"");
     watcher.stop(0);
     let watcher = run("-u hook:pw");
-    let grant = "role grant ROLE --key /a/ --prefix --read";
+    let grant = "v3 role grant-permission ROLE read /a/ --prefix";
     wait(
         || watcher.said().matches(grant).count() >= 2,
         || watcher.said(),

@@ -72,6 +72,16 @@ pub(super) fn parse(node: &Node, skipped: &mut Vec<String>, report: &mut Report)
     for warning in checked.iter().flat_map(|hook| &hook.warnings) {
         report.warning(position, format!("hook {shown}: {warning}"));
     }
+    // Only the hook service refuses such a hook, so that the rest of the document still applies.
+    for mistake in checked
+        .iter()
+        .flat_map(oxetcd_hookfile::schema::file::Hook::list_literal_braces)
+    {
+        report.warning(
+            position,
+            format!("hook {shown} will not run: {}", mistake.text),
+        );
+    }
     // Report advice as notes, because a warning would change the exit status of `--validate`.
     for advice in checked.iter().flat_map(list_advice) {
         report.note(position, format!("hook {shown}: {}", advice.text));
@@ -132,7 +142,9 @@ fn find_faulty_key(entries: &[Entry<'_>], known: &[(&'static str, Shape)]) -> Op
         match own {
             None => find_meant(entry, &names),
             Some((key, Shape::Command)) if entry.value.is_map() => Some(*key),
-            Some((_, Shape::Group(inner))) => find_faulty_key(&entry.value.quiet_entries(), inner),
+            Some((_, Shape::Group(inner) | Shape::OptionalGroup(inner))) => {
+                find_faulty_key(&entry.value.quiet_entries(), inner)
+            }
             Some((_, Shape::Templates)) => {
                 find_faulty_key(&entry.value.nested_entries(), &list_template_keys())
             }
@@ -209,7 +221,10 @@ fn setting(shape: Shape, entry: &Entry<'_>, what: &str, report: &mut Report) -> 
 
     Some(match shape {
         Shape::Variables => variables(node, what, report),
-        Shape::Group(known) => group(node, what, known, report),
+        Shape::OptionalGroup(_) if node.scalar().is_some() => {
+            return setting(Shape::Switch, entry, what, report);
+        }
+        Shape::Group(known) | Shape::OptionalGroup(known) => group(node, what, known, report),
         Shape::Templates => {
             let known = list_template_keys();
             let items = node.items(what, report).iter();

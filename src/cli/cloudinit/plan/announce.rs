@@ -145,3 +145,8 @@ pub(super) fn to_wants_link(top: &str, name: &str) -> String {
 pub(crate) fn announcer(name: &str) -> String {
     format!("etcd-announce@{name}.service")
 }
+
+/// Returns the service that `unit` announces, if it is an announcer.
+pub(super) fn find_announced(unit: &str) -> Option<&str> {
+    unit.strip_prefix("etcd-announce@")
+}

@@ -107,7 +107,7 @@ impl Plan {
         variables.write_settings(announcement, &|_| None);
         self.copy_variables(&variables, &unit, read_file);
         self.enable(&unit);
-        // The announcer starts its service now, and follows it after a boot.
+        // This run starts the service with its announcer, which only follows the service after a boot.
         if self.starts(&unit) && !is_temporary(&service) {
             self.add_autostart(&service, true);
         }

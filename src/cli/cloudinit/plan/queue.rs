@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::announce::find_announced;
 use super::step::{Autostart, Command, Notify, Plan, Service};
 use crate::check::Verb;
 
@@ -128,6 +129,16 @@ pub(crate) fn remaining_commands(plan: &Plan, changes: &Changes) -> Remaining {
     for service in &plan.services {
         let mut index = None;
         if let Some(verb) = choose_verb(service, changes) {
+            // An announcer starts only beside its service.
+            if let Some(announced) = find_announced(&service.unit)
+                && matches!(verb, Verb::Start | Verb::Restart)
+            {
+                commands.push(unit_command(
+                    ["systemctl", "start", "--no-block"],
+                    announced,
+                ));
+            }
+
             // Use `--no-block`. Waiting could deadlock, because systemd starts the units only after
             // this program has finished.
             let words = ["systemctl", verb.systemctl_word(), "--no-block"];

@@ -4,13 +4,15 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::{ArgMatches, Args, Command, CommandFactory, Parser};
+use serde_json::json;
 use tokio::time::timeout;
 
 use oxetcd_base::access::site_layout::{FILE_LABEL, parse_assignments_key};
 use oxetcd_base::util::plural::counted;
-use oxetcd_fleet::history::{AppliedChange, ApplyRequest, PlannedChange};
+use oxetcd_fleet::history::{AppliedChange, ApplyRequest, PlannedChange, WantedKeys};
 
 use super::ChangeFlags;
+use super::awaited::{Awaited, WaitSubject, list_changed_keys, repeat_value};
 use super::check::{CheckedChange, check_change};
 use super::file::{KeysFileFlags, LoadedKeys};
 use super::own_host::refuse_unseen_hook;
@@ -20,11 +22,10 @@ use crate::frame::args;
 use crate::frame::session::{self, Session};
 use crate::frame::terminal::diff::to_safe_line;
 use crate::wait::applied_file::{AppliedFile, name_input};
+use crate::wait::change::ChangeWait;
 use crate::wait::change::interruption::explain_interruptions;
 use crate::wait::change::report::ChangeReport;
-use crate::wait::change::{ChangeWait, find_hooks};
 use crate::wait::explain::RESPONSE_TIMEOUT;
-use crate::wait::follow::AwaitedHooks;
 use crate::wait::progress::print_progress;
 use crate::{Exit, GlobalOptions};
 
@@ -74,7 +75,7 @@ pub(super) struct JobFlags {
     pub(crate) change: ChangeFlags,
     #[arg(
         long,
-        help = "Have the change undone if it is the only suspect of a failure. Waits first for open changes of the same hooks. Implies --wait."
+        help = "If a host fails, restore the old values, unless another change may be the cause. Waits first for open changes of the same hooks. Implies --wait."
     )]
     pub(crate) undo_on_failure: bool,
     #[arg(
@@ -88,7 +89,7 @@ pub(super) struct JobFlags {
 struct WrittenChange {
     change: AppliedChange,
     checked: CheckedChange,
-    awaited: Option<AwaitedHooks>,
+    awaited: Option<Awaited>,
 }
 
 pub(crate) fn command() -> Command {
@@ -156,13 +157,24 @@ async fn apply(
         mut checked,
         awaited,
     } = written?;
-    report.add_change("change", &change, None)?;
-    let Some(hooks) = &awaited else {
-        return Ok(());
+    let Some(awaited) = &awaited else {
+        return report.add_change("change", &change, None);
     };
 
     let wanted = &keys.wanted;
     let session = &session.with_secrecy(checked.plan.is_secret);
+    let index = match wanted.keys.as_slice() {
+        [(key, value)] if is_repetition(wanted, &change, awaited) => {
+            let index = repeat_value(session, wanted.api, key, value.0.clone()).await?;
+            report.add_json("change", json!(AppliedChange { index, ..change }));
+            index
+        }
+        _ => {
+            report.add_change("change", &change, None)?;
+            change.index
+        }
+    };
+
     let file = AppliedFile {
         session,
         wanted,
@@ -170,23 +182,40 @@ async fn apply(
         index: change.index,
         is_site: false,
     };
-    let mut wait = ChangeWait {
-        session,
-        hooks,
-        verb: queue.to_verb(flags.undo_on_failure),
-        change: &change,
-        file: Some(&file),
-        limit,
-        report,
-    };
+    let following = Box::pin(async {
+        let Some(hooks) = &awaited.state_hooks else {
+            return Ok(());
+        };
+        let mut wait = ChangeWait {
+            session,
+            hooks,
+            verb: queue.to_verb(flags.undo_on_failure),
+            change: &change,
+            file: Some(&file),
+            limit,
+            report: &mut *report,
+        };
+        wait.follow(queue.deadline()).await
+    });
 
-    let following = Box::pin(wait.follow(queue.deadline()));
-    let result = checked.unused.guard_wait(session, following).await;
+    let (result, events) = tokio::join!(
+        checked.unused.guard_wait(session, following),
+        awaited.follow_events(session, index, queue.deadline())
+    );
+    let result = awaited.conclude(session, result, events, report);
+    if awaited.state_hooks.is_none() {
+        return result;
+    }
 
     // Print any template warnings that have appeared since the change was applied. Use a timeout,
     // because the cluster may have stopped responding while this command waited for the hosts.
     let _ = timeout(RESPONSE_TIMEOUT, checked.warnings.print_new(session, keys)).await;
     result
+}
+
+/// Returns whether a single key has kept its value, although the user wants its event hooks to run.
+fn is_repetition(wanted: &WantedKeys, change: &AppliedChange, awaited: &Awaited) -> bool {
+    wanted.single_key().is_some() && change.id.is_none() && awaited.events.has_hooks
 }
 
 /// Compares the file with the keys, checks the difference, and writes it. Returns `None` if the
@@ -216,17 +245,27 @@ async fn try_write(
     if flags.change.wait {
         let roots = wanted.list_roots();
         Box::pin(refuse_unseen_hook(session, wanted.api, &roots)).await?;
-        let hooks = find_hooks(session, wanted.api, &roots).await?;
+        let subject = WaitSubject {
+            api: wanted.api,
+            roots: &roots,
+            keys: match wanted.single_key() {
+                Some(key) => vec![key.to_owned()],
+                None => list_changed_keys(&checked.plan.keys),
+            },
+            is_single_key: wanted.single_key().is_some(),
+        };
+        let hooks = Box::pin(subject.find_hooks(session)).await?;
         if hooks.are_new {
             return Ok(None);
-        }
-        if let (Some(_), [key]) = (wanted.single_key(), roots.as_slice()) {
-            refuse_key_above_hooks(key, &hooks)?;
         }
         awaited = Some(hooks);
     }
 
-    let is_guarded = flags.undo_on_failure && awaited.is_some();
+    // Only a state hook can cause an undo.
+    let has_state_hooks = awaited
+        .as_ref()
+        .is_some_and(|hooks| hooks.state_hooks.is_some());
+    let is_guarded = flags.undo_on_failure && has_state_hooks;
     let request = ApplyRequest {
         wanted: wanted.clone(),
         expect: Some(checked.plan.state.clone()),
@@ -292,21 +331,5 @@ fn refuse_foreign_removals(plan: &PlannedChange) -> Result<(), Exit> {
             if keys.len() > 1 { ", ..." } else { "" },
         ))),
         None => Ok(()),
-    }
-}
-
-/// Fails if the hooks watch only keys below `key`. They would report success without seeing its value.
-fn refuse_key_above_hooks(key: &str, hooks: &AwaitedHooks) -> Result<(), Exit> {
-    let directory = format!("{}/", key.trim_end_matches('/'));
-    let watched = Vec::from_iter(hooks.start.hooks.iter().map(|hook| &hook.group.key));
-    let is_below = |watched: &&String| watched.starts_with(&directory) && *watched != key;
-
-    match watched.first() {
-        Some(example) if watched.iter().all(is_below) => Err(Exit::refused(format!(
-            "nothing was changed, because no state hook watches {}, but only keys below it, such as {}",
-            to_safe_line(key.as_bytes()),
-            to_safe_line(example.as_bytes())
-        ))),
-        Some(_) | None => Ok(()),
     }
 }

@@ -7,7 +7,7 @@ use clap::{ArgMatches, Command, CommandFactory, Parser, ValueHint};
 use super::check::check_change;
 use super::file::{KeysFileFlags, list_new_values};
 use super::hook_changes::render_changes;
-use crate::frame::hook_directories::DIRECTORY;
+use crate::frame::hook_directories::find_hook_directory;
 use crate::frame::{args, session};
 use crate::wait::change::report::ChangeReport;
 use crate::{Exit, GlobalOptions};
@@ -31,7 +31,7 @@ struct DiffFlags {
         long,
         value_name = "DIRECTORY",
         value_hint = ValueHint::DirPath,
-        default_value = DIRECTORY,
+        default_value = find_hook_directory().into_os_string(),
         requires = "render",
         help = "Directory of the hooks for --render."
     )]

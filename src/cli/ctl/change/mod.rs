@@ -1,16 +1,17 @@
 //! Commands that change the configuration: `apply`, `diff` and `undo` make, preview and revert a change, `history` lists
 //! the changes, and `rollout` steers them over the hosts.
 //!
-//! `review` checks a change before it is written. `single_key` has the flags with which `set` and `put` apply one key.
+//! `review` checks a change before it is written, and `awaited` finds its hooks. `single_key` has the flags with which `set` and `put` apply one key.
 
 pub(super) mod apply;
+mod awaited;
 mod check;
 pub(super) mod diff;
 mod file;
 pub(super) mod history;
 mod hook_changes;
 mod hook_keys;
-mod own_host;
+pub(crate) mod own_host;
 mod queue;
 mod revert;
 pub(super) mod review;
@@ -45,7 +46,7 @@ struct ChangeFlags {
     message: Option<String>,
     #[arg(
         long,
-        help = "Wait until the hosts have applied the change to their services and state hooks."
+        help = "Wait until the hosts have applied the change, and print the results of their event hooks."
     )]
     wait: bool,
     #[arg(

@@ -10,7 +10,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 use oxetcd_base::api::Api;
 use oxetcd_fleet::history::{PlannedChange, WantedKeys};
-use oxetcd_fleet::rollout::{ChangeQueue, ChangeQueueQuery, OpenChange, OpenState, QueuedJob};
+use oxetcd_fleet::rollout::{
+    ChangeQueue, ChangeQueueQuery, OpenChange, OpenState, QueuedJob, UnrecordedWrite,
+};
 
 use super::revert::list_reverted;
 use crate::Exit;
@@ -48,6 +50,8 @@ pub(crate) struct QueueWait {
     awaited: BTreeMap<u64, usize>,
     stuck_since: BTreeMap<u64, Instant>,
     write_waits: usize,
+    /// The last write that the job has waited for, and that the history lacks.
+    unrecorded_write: Option<UnrecordedWrite>,
 }
 
 impl QueueWait {
@@ -122,16 +126,21 @@ impl QueueWait {
             // After an undo, it would only repeat the failure.
             if plan.keys.is_empty() {
                 queue.ahead.clear();
+                queue.unrecorded_write = None;
             }
 
             if self.may_revert() {
                 self.reverted = Box::pin(list_reverted(session, &queue.ahead, &plan.keys)).await;
+            }
+            if self.skips_queue() || self.write_waits > WRITE_WAITS_MAX {
+                queue.unrecorded_write = None;
             }
 
             let blocking = self.list_blocking(&queue, Instant::now());
             let awaits_job = queue.earlier_jobs > 0 && !self.skips_queue();
             let obstacle = match blocking.first() {
                 Some(change) => format!("change {}", change.id),
+                None if queue.unrecorded_write.is_some() => "an earlier write".to_owned(),
                 None if awaits_job => "another job".to_owned(),
                 None if has_waited => return Ok(None),
                 None => return Ok(Some(queue)),
@@ -143,6 +152,17 @@ impl QueueWait {
             for change in &blocking {
                 if !self.awaited.contains_key(&change.id) {
                     print_progress(session, &describe_wait(change, bypass));
+                }
+            }
+            if let Some(write) = queue.unrecorded_write {
+                if self.unrecorded_write.is_none() {
+                    let line = format!(
+                        "waiting for an earlier write, which the hooks are still applying ({bypass} skips the queue)"
+                    );
+                    print_progress(session, &line);
+                }
+                if self.note_unrecorded_wait(write) {
+                    deadline.note_progress();
                 }
             }
             // An earlier job has a deadline of its own, so the wait for it counts as progress.
@@ -257,6 +277,14 @@ impl QueueWait {
             has_progress |= change.state == OpenState::Running;
         }
         has_progress
+    }
+
+    /// Records that the job waits for `write`. Returns whether the hooks are making progress with it.
+    fn note_unrecorded_wait(&mut self, write: UnrecordedWrite) -> bool {
+        let last = self.unrecorded_write.replace(write);
+        let is_new = last.is_none_or(|last| last.applied != write.applied);
+        self.write_waits += usize::from(is_new);
+        is_new || write.is_running
     }
 }
 

@@ -27,11 +27,11 @@ pub(crate) fn add_flags(command: Command, excluded: &[&'static str]) -> Command 
     let flags = [
         args::switch(
             WAIT,
-            "Wait until the state hooks of all hosts have applied the value.",
+            "Wait until the hooks of all hosts have handled the value. Event hooks also run for an unchanged value, and their output is printed.",
         ),
         args::switch(
             UNDO_ON_FAILURE,
-            "Have the change undone if it is the only suspect of a failure. Waits first for open changes of the same hooks. Implies --wait.",
+            "If a host fails, restore the old values, unless another change may be the cause. Waits first for open changes of the same hooks. Implies --wait.",
         ),
         args::option(
             MESSAGE,
@@ -69,8 +69,10 @@ pub(crate) fn run(
         undo_on_failure: matches.get_flag(UNDO_ON_FAILURE),
         now: false,
     };
+    let waits = flags.change.wait || flags.undo_on_failure;
     let wanted = WantedKeys {
         api,
+        file: String::from(if waits { WantedKeys::AWAITED } else { "" }),
         keys: vec![(key, value.into())],
         ..WantedKeys::default()
     };

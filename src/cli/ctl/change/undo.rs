@@ -11,15 +11,17 @@ use oxetcd_fleet::masking::Secrets;
 use oxetcd_site::keys_file::list_parents;
 
 use super::ChangeFlags;
+use super::awaited::{Awaited, WaitSubject, list_changed_keys};
 use super::site_undo::refuse_retirement;
 use crate::frame::args;
 use crate::frame::session::{self, Session};
 use crate::frame::site_names::{find_site, name_keys_in_error};
+use crate::wait::change::ChangeWait;
 use crate::wait::change::instances::Bystanders;
 use crate::wait::change::report::ChangeReport;
 use crate::wait::change::verb::Verb;
-use crate::wait::change::{ChangeWait, find_hooks};
 use crate::wait::deadline::WaitDeadline;
+use crate::wait::events::AwaitedEvents;
 use crate::wait::follow::AwaitedHooks;
 use crate::wait::steps::show_output_option;
 use crate::{Exit, GlobalOptions};
@@ -84,7 +86,11 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             // Skip looking up the affected hooks if the history lacks some of the change's keys or
             // values (`is_partial`). The server will refuse that undo anyway, and say why.
             if let Some(site) = &site {
-                awaited = Some(AwaitedHooks::find_in_site(session, site).await?);
+                awaited = Some(Awaited {
+                    state_hooks: Some(AwaitedHooks::find_in_site(session, site).await?),
+                    events: AwaitedEvents::default(),
+                    are_new: false,
+                });
                 bystanders = Some(Box::pin(find_bystanders(session, site, &entry)).await);
             } else if let Some(api) = entry.api
                 && !entry.is_partial
@@ -104,23 +110,32 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         let undone = session.client.undo_change(&request).await?;
         report.add_change("change", &undone, Some(id))?;
 
-        let Some(hooks) = &awaited else {
+        let Some(awaited) = &awaited else {
             return Ok(());
         };
-        let mut wait = ChangeWait {
-            hooks,
-            session: &session.with_secrecy(entry.is_secret && !shows_output),
-            verb: Verb::Undo,
-            change: &undone,
-            file: None,
-            limit,
-            report: &mut report,
-        };
+        let discreet = &session.with_secrecy(entry.is_secret && !shows_output);
         let deadline = WaitDeadline::new(limit);
+        let following = Box::pin(async {
+            let Some(hooks) = &awaited.state_hooks else {
+                return Ok(());
+            };
+            let mut wait = ChangeWait {
+                hooks,
+                session: discreet,
+                verb: Verb::Undo,
+                change: &undone,
+                file: None,
+                limit,
+                report: &mut report,
+            };
+            wait.follow(deadline.clone()).await
+        });
 
-        let waited = Box::pin(wait.follow(deadline.clone())).await;
+        let events = awaited.follow_events(discreet, undone.index, deadline.clone());
+        let (waited, events) = tokio::join!(following, events);
+        let waited = awaited.conclude(discreet, waited, events, &mut report);
 
-        let Some(bystanders) = bystanders else {
+        let (Some(bystanders), Some(hooks)) = (bystanders, &awaited.state_hooks) else {
             return waited;
         };
         let remaining = limit.and(Some(deadline.remaining()));
@@ -162,11 +177,7 @@ async fn find_bystanders(session: &Session, site: &str, change: &HistoryEntry) -
 }
 
 /// Finds the hooks that watch the keys of a change. Fails if there is none.
-async fn find_hooks_of(
-    session: &Session,
-    api: Api,
-    keys: &[KeyDiff],
-) -> Result<AwaitedHooks, Exit> {
+async fn find_hooks_of(session: &Session, api: Api, keys: &[KeyDiff]) -> Result<Awaited, Exit> {
     let mut paths: Vec<String> = keys
         .iter()
         .map(|diff| diff.key.to_text().into_owned())
@@ -188,5 +199,11 @@ async fn find_hooks_of(
         }
     }
 
-    find_hooks(session, api, &paths).await
+    let subject = WaitSubject {
+        api,
+        roots: &paths,
+        keys: list_changed_keys(keys),
+        is_single_key: false,
+    };
+    Box::pin(subject.find_hooks(session)).await
 }

@@ -10,7 +10,7 @@ use crate::wait::change::interruption::{PendingWork, set_pending};
 use crate::wait::change::report::ChangeReport;
 use crate::wait::steps::StepDisplay;
 
-/// The maximum number of times that a guarded job tries again because another write came first.
+/// The maximum number of times that a job tries again because another write came first.
 const CONFLICTS_MAX: usize = 100;
 
 pub(crate) struct PendingWrite<'a> {
@@ -36,6 +36,8 @@ impl PendingWrite<'_> {
             watched,
         } = self;
         let is_guarded = request.undo_on_failure;
+        // A keys file that does not queue fails instead, because it would remove a key that another writer has just added.
+        let may_repeat = is_guarded || request.wanted.single_key().is_some();
 
         loop {
             let mut passed = None;
@@ -60,7 +62,7 @@ impl PendingWrite<'_> {
                 request.undo_on_failure = !queue.is_revert();
             }
 
-            let may_retry = is_guarded && queue.conflicts < CONFLICTS_MAX;
+            let may_retry = may_repeat && queue.conflicts < CONFLICTS_MAX;
             if !plan.keys.is_empty() {
                 set_pending(Some(PendingWork::Write));
             }

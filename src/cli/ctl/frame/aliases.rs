@@ -1,5 +1,6 @@
 //! Commands by the names that other programs have for them.
 
+use clap::Command;
 use clap::error::{ContextKind, ContextValue};
 
 use super::mode::Mode;
@@ -65,29 +66,27 @@ pub(crate) fn find_tip(mode: Mode, name: &str) -> Option<String> {
 
 /// Returns the command to recommend in place of `command`. A user who expects v3 is never sent to the v2 keys.
 pub(crate) fn adapt(mode: Mode, command: &str) -> &str {
-    if !mode.expects_v3() {
+    if mode != Mode::Etcd {
         return command;
     }
 
-    let in_v3 = match command {
-        "set" | "mk" | "update" | "mkdir" | "setdir" | "updatedir" => "v3 put",
-        "rm" | "rmdir" => "v3 del",
-        "ls" => "v3 get --prefix --keys-only",
-        "get" => "v3 get",
-        "txn" => "v3 txn",
-        "watch" | "exec-watch" => "v3 watch",
-        "lock" | "with-lock" => "v3 lock",
-        _ => return command,
-    };
-    if mode == Mode::Etcd {
-        in_v3.trim_start_matches("v3 ")
-    } else {
-        in_v3
+    match command {
+        "set" | "mk" | "update" | "mkdir" | "setdir" | "updatedir" => "put",
+        "rm" | "rmdir" => "del",
+        "ls" => "get --prefix --keys-only",
+        "exec-watch" => "watch",
+        "with-lock" => "lock",
+        _ => command,
     }
 }
 
-/// Applies [`adapt`] to the similar commands that clap suggests, if `error` is about the top-level command `name`.
-pub(crate) fn adapt_suggestions(mode: Mode, mut error: clap::Error, name: &str) -> clap::Error {
+/// Applies [`adapt`] to the similar commands that clap suggests, if `error` is about the command `name` of `root`.
+pub(crate) fn adapt_suggestions(
+    mode: Mode,
+    root: &Command,
+    mut error: clap::Error,
+    name: &str,
+) -> clap::Error {
     if context(&error, ContextKind::InvalidSubcommand) != Some(name) {
         return error;
     }
@@ -96,8 +95,12 @@ pub(crate) fn adapt_suggestions(mode: Mode, mut error: clap::Error, name: &str) 
     };
 
     let mut adapted = Vec::new();
-    for command in similar {
-        let command = adapt(mode, command).to_owned();
+    for word in similar {
+        // clap also suggests the abbreviations of etcd's commands, such as `ge`.
+        let name = root
+            .find_subcommand(word)
+            .map_or(word.as_str(), Command::get_name);
+        let command = adapt(mode, name).to_owned();
         if !adapted.contains(&command) {
             adapted.push(command);
         }

@@ -42,6 +42,8 @@ pub(crate) struct Exit {
     pub code: u8,
     /// The line; empty for none.
     pub message: String,
+    /// The last line of a wait that has failed, which says what is in force. `message` then has the details.
+    pub(crate) verdict: Option<Box<str>>,
     /// The API's error, if it is one.
     api: Option<ApiError>,
     /// Whether the cluster refused the caller, with status 401.
@@ -98,6 +100,16 @@ impl Exit {
         Self::error(UNHEALTHY, message)
     }
 
+    /// Creates the failure of a wait that ends with `verdict`, below the lines of `details`.
+    pub(crate) fn from_verdict(details: &[String], verdict: &str) -> Self {
+        Self::plain(UNHEALTHY, details.join("\n")).with_verdict(verdict)
+    }
+
+    pub(crate) fn with_verdict(mut self, verdict: &str) -> Self {
+        self.verdict = Some(verdict.into());
+        self
+    }
+
     /// Creates the status of a `diff` that has printed a difference.
     pub(crate) fn different() -> Self {
         Self::plain(DIFFERENT, "")
@@ -114,6 +126,7 @@ impl Exit {
         Self {
             code,
             message,
+            verdict: None,
             api: None,
             is_unauthorized: false,
         }
@@ -138,26 +151,26 @@ impl Exit {
         self
     }
 
-    /// Returns whether a member has accepted the caller, and responded with an error of the API.
-    pub(super) fn is_decided_by_cluster(&self) -> bool {
-        self.api.is_some() && !self.is_unauthorized
-    }
-
-    /// Returns whether no member was reached, or none accepted the caller.
-    pub(super) fn is_connection_failure(&self) -> bool {
-        matches!(self.code, UNREACHABLE | UNAUTHENTICATED)
-            || self.is_unauthorized
-            || self.reason().starts_with(NO_MEMBER)
-    }
-
     /// Returns the line without `Error:`, for use inside another message.
     pub(crate) fn reason(&self) -> &str {
         self.message.strip_prefix(PREFIX).unwrap_or(&self.message)
     }
 
+    /// Returns the message, followed by any verdict.
+    pub(crate) fn to_text(&self) -> String {
+        match &self.verdict {
+            Some(verdict) => format!("{}\n{verdict}", self.message)
+                .trim_start()
+                .to_owned(),
+            None => self.message.clone(),
+        }
+    }
+
     /// The error as a JSON object, on one line.
     pub(crate) fn to_json(&self) -> String {
-        let mut object = json!({ "exitCode": self.code, "message": self.reason() });
+        let text = self.to_text();
+        let message = text.strip_prefix(PREFIX).unwrap_or(&text);
+        let mut object = json!({ "exitCode": self.code, "message": message });
         if let Some(error) = &self.api {
             object["errorCode"] = json!(error.error_code);
             object["message"] = json!(error.message);

@@ -16,7 +16,7 @@ use oxetcd_fleet::masking::Secrets;
 use oxetcd_system::net::tls::Connector;
 
 use super::client_config::{ClientConfig, CredentialFiles, normalize_endpoint, split};
-use super::mode::{ETCD_VARIABLES, Mode, is_always_read};
+use super::mode::{ETCD_VARIABLES, Mode};
 use super::policy::{Policy, SocketUse};
 use super::terminal::password;
 use super::{args, flag_name};
@@ -68,6 +68,8 @@ pub(crate) struct GlobalOptions {
     pub(crate) tls: Connector,
     /// Whether the settings ask for TLS, as a CA or a client certificate does.
     pub(crate) asks_for_tls: bool,
+    /// Whether `tls` has this host's own certificate, and requests claim the rights of root on this host.
+    pub(crate) acts_as_host: bool,
     /// The parameters that each request for v2 keys has besides its own.
     pub(crate) implied_parameters: &'static [&'static str],
     /// The user name and password to authenticate with.
@@ -92,7 +94,7 @@ pub(crate) fn flags(mode: Mode) -> Vec<Arg> {
 
     let flags = [
         peers(),
-        file("config", "ETCDCTL_CONFIG", "File with endpoints, certificates and user (default: /etc/etcd/client.conf)."),
+        file("config", "ETCDCTL_CONFIG", "File with endpoints, certificates and user (default: client.conf in /etc/oxetcd if that exists, or else in /etc/etcd)."),
         args::option("site", "SITE", "Site whose members and certificate to use (default: the site.yaml in or above the current directory).")
             .value_parser(clap::value_parser!(PathBuf))
             .value_hint(ValueHint::AnyPath),
@@ -197,24 +199,6 @@ pub(crate) fn find_conflict(mode: Mode, matches: &ArgMatches) -> Option<&'static
     flags.find_map(|(id, _)| mode.find_variable(id))
 }
 
-/// Lists the variables of upstream etcdctl that are set, although only the setting would make them count. Leaves out those
-/// whose flag has a value from the command line or from this program's own variable.
-pub(crate) fn list_unread_variables(matches: &ArgMatches) -> Vec<&'static str> {
-    let has_own_value = |id| {
-        matches!(
-            innermost(matches).value_source(id),
-            Some(ValueSource::CommandLine | ValueSource::EnvVariable)
-        )
-    };
-    let is_unread =
-        |id, name| !is_always_read(id) && args::variable(name).is_some() && !has_own_value(id);
-
-    let unread = ETCD_VARIABLES
-        .into_iter()
-        .filter(|&(id, name)| is_unread(id, name));
-    unread.map(|(_, name)| name).collect()
-}
-
 /// Returns whether a global flag is on the command line.
 pub(crate) fn is_given(matches: &ArgMatches, id: &str) -> bool {
     innermost(matches).value_source(id) == Some(ValueSource::CommandLine)
@@ -301,6 +285,7 @@ impl GlobalOptions {
             total_timeout: None,
             tls,
             asks_for_tls: false,
+            acts_as_host: false,
             implied_parameters: &[],
             credentials: None,
             credential_files: None,
@@ -425,6 +410,7 @@ impl GlobalOptions {
             },
             tls: config.connector()?,
             asks_for_tls: config.asks_for_tls(),
+            acts_as_host: false,
             implied_parameters: &[],
             credentials: config.credentials(ask)?.filter(is_used),
             credential_files,

@@ -2,7 +2,6 @@
 //! and exit codes. This folder has no command.
 
 pub(super) mod aliases;
-pub(super) mod api_fallback;
 pub(super) mod args;
 pub(super) mod client_config;
 pub(super) mod dash;
@@ -10,6 +9,7 @@ pub(super) mod exit_code;
 pub(super) mod flag_name;
 pub(super) mod global;
 pub(super) mod hook_directories;
+pub(super) mod host_access;
 pub(super) mod mode;
 pub(super) mod notation;
 pub(super) mod number;

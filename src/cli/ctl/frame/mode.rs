@@ -1,15 +1,15 @@
-//! The setting that gives etcd's meaning to the commands that both programs have.
+//! Chooses between oxetcd's and etcd's meaning of the commands that both programs have.
 
 use std::io::ErrorKind;
 use std::path::Path;
 
-use oxetcd_agent::hook::DEFAULT_API;
+use oxetcd_agent::hook::{API, DEFAULT_API};
 use oxetcd_base::util::user_file;
 
 use super::args::variable;
 use crate::Exit;
 
-/// The file of the setting. `client.conf` cannot have it, because 0.8.0 refuses unknown keys there.
+/// The file with the host's default API. `client.conf` cannot have it, because 0.8.0 refuses unknown keys there.
 const FILE: &str = "/etc/etcd/default-api";
 
 /// The flags that have a variable in etcd's program.
@@ -47,32 +47,36 @@ const SHARED_FLAGS: [(&str, &[&str]); 6] = [
 /// The meaning of a command line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mode {
-    /// Ours, without the setting.
+    /// Ours.
     Own,
-    /// Ours, since `ETCDCTL_API=2` overrides the setting.
+    /// Ours, since `ETCDCTL_API=2` overrides the host's default of 3.
     OwnByRequest,
     /// That of etcd 3.5's `etcdctl`.
     Etcd,
 }
 
 impl Mode {
-    /// Reads the variables and the file.
+    /// Reads `ETCDCTL_API`, and the host's default, which that variable overrides.
     ///
     /// # Errors
     ///
-    /// One of them has neither 2 nor 3, or the file cannot be read.
+    /// A variable or the file has neither 2 nor 3, or the file cannot be read.
     pub(crate) fn read() -> Result<Self, Exit> {
-        let has_setting = match variable(DEFAULT_API) {
-            Some(api) => is_3(DEFAULT_API, api.trim())?,
+        let read_variable = |name| variable(name).map(|api| is_3(name, api.trim())).transpose();
+        let asks_for_3 = read_variable(API)?;
+        if asks_for_3 == Some(true) {
+            return Ok(Self::Etcd);
+        }
+
+        let defaults_to_3 = match read_variable(DEFAULT_API)? {
+            Some(is_3) => is_3,
             None => read_file(Path::new(FILE))?,
         };
-        if !has_setting {
-            return Ok(Self::Own);
-        }
-        match variable("ETCDCTL_API") {
-            Some(api) if !is_3("ETCDCTL_API", &api)? => Ok(Self::OwnByRequest),
-            Some(_) | None => Ok(Self::Etcd),
-        }
+        Ok(match (defaults_to_3, asks_for_3) {
+            (false, _) => Self::Own,
+            (true, Some(_)) => Self::OwnByRequest,
+            (true, None) => Self::Etcd,
+        })
     }
 
     /// Returns etcd's variable for a flag, if it is set and counts. It replaces ours.
@@ -86,46 +90,14 @@ impl Mode {
         let counts = self == Self::Etcd || is_shared;
         (counts && variable(name).is_some()).then_some(name)
     }
-
-    /// Returns whether the user has asked for the v3 API, by the setting or only by `ETCDCTL_API=3`.
-    pub(crate) fn expects_v3(self) -> bool {
-        self == Self::Etcd || variable("ETCDCTL_API").is_some_and(|api| api == "3")
-    }
-
-    /// Returns whether the user may expect etcd's commands, but has not set the setting. A variable that chooses v2, as in
-    /// the commands of hooks, shows that the user does not.
-    pub(crate) fn lacks_setting(self) -> bool {
-        let has_chosen_v2 = variable(DEFAULT_API).is_some()
-            || variable("ETCDCTL_API").is_some_and(|api| api == "2");
-        self == Self::Own && (self.expects_v3() || !has_chosen_v2)
-    }
-
-    /// Returns how to get etcd's commands.
-    pub(crate) fn remedy(self) -> String {
-        if self == Self::OwnByRequest {
-            return String::from("unset ETCDCTL_API");
-        }
-        let is_2 = variable("ETCDCTL_API").is_some_and(|api| api == "2");
-        let first = if is_2 { "unset ETCDCTL_API and " } else { "" };
-        match variable(DEFAULT_API) {
-            // It overrides the file.
-            Some(_) => format!("{first}set {DEFAULT_API}=3 instead of 2"),
-            None => format!("{first}set {DEFAULT_API}=3 (for the whole host: echo 3 >{FILE})"),
-        }
-    }
 }
 
-/// Returns whether every mode reads etcd's variable for the flag `id`.
-pub(super) fn is_always_read(id: &str) -> bool {
-    id == "peers" || SHARED_FLAGS.iter().any(|(flag, _)| *flag == id)
-}
-
-/// Returns whether the host's file has the setting, which our units override for themselves.
+/// Returns whether the host's file has the default 3, which our units override for themselves.
 pub(crate) fn has_host_setting() -> bool {
     read_file(Path::new(FILE)).unwrap_or(false)
 }
 
-/// Returns whether a file has the setting. Blank lines and comments are ignored.
+/// Returns whether a file has the default 3. Blank lines and comments are ignored.
 fn read_file(path: &Path) -> Result<bool, Exit> {
     let shown = path.display().to_string();
     let text = match user_file::read(path, user_file::SIZE_MAX) {
@@ -133,7 +105,7 @@ fn read_file(path: &Path) -> Result<bool, Exit> {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
             return Ok(false);
         }
-        // A host without the setting may keep the directory from this user.
+        // A host without the file may keep the directory from this user.
         Err(_) if path.symlink_metadata().is_err() => return Ok(false),
         Err(error) => return Err(Exit::usage(format!("cannot read {shown}: {error}"))),
     };

@@ -29,7 +29,7 @@ pub(crate) struct Session {
     pub(crate) client: Arc<Client>,
     /// The output format.
     pub(crate) output: Output,
-    global: GlobalOptions,
+    pub(super) global: GlobalOptions,
 }
 
 /// Open a session and do `work` in it.
@@ -145,13 +145,22 @@ impl Session {
 
     /// Returns whether a sync failed because the server is etcd 3 without the v2 API.
     async fn lacks_v2(&self, error: &Error) -> bool {
-        let has_no_list = matches!(error, Error::NoMember(tried)
-            if tried.iter().any(|(_, cause)| *cause == Cause::NoMembers(404)));
-        has_no_list
-            && self
-                .fetch("/version")
-                .await
-                .is_ok_and(|response| is_etcd_3(&response.body))
+        let Error::NoMember(tried) = error else {
+            return false;
+        };
+        let has_no_list = tried
+            .iter()
+            .any(|(_, cause)| *cause == Cause::NoMembers(404));
+        // A port that serves only gRPC closes the connection.
+        let was_closed = tried
+            .iter()
+            .any(|(_, cause)| matches!(cause, Cause::Connection(_)));
+        if !has_no_list && !was_closed {
+            return false;
+        }
+
+        let version = self.client.fetch_version().await;
+        version.is_ok_and(|version| is_etcd_3(&version.body) && (has_no_list || !version.is_oxetcd))
     }
 
     async fn sync_unless(&self, is_harmless: impl AsyncFn(&Error) -> bool) -> Result<(), Exit> {
@@ -232,18 +241,6 @@ impl Session {
             .credentials
             .take_if(|_| !self.client.has_stayed_in_cluster());
         global
-    }
-
-    /// Returns the session for requests outside the v3 API, which a client of gRPC cannot send over TLS.
-    pub(crate) fn over_http1(&self) -> Self {
-        if !self.global.is_etcd_command {
-            return self.clone();
-        }
-        Self::new(&GlobalOptions {
-            is_etcd_command: false,
-            tls: self.global.tls.without_h2(),
-            ..self.global.clone()
-        })
     }
 
     /// Returns this session, which also hides values if the keys have turned out to be secret.
@@ -369,10 +366,6 @@ impl Session {
 
 /// A client of `members`, configured by the flags.
 pub(crate) fn client(global: &GlobalOptions, members: Vec<Address>) -> Client {
-    if global.is_etcd_command && members.iter().any(|member| member.tls) {
-        // Connecting reports the same error.
-        let _ = global.tls.offer_h2();
-    }
     let mut client = Client::new(members)
         .with_tls(global.tls.clone())
         .with_protected_password(global.protects_password())
@@ -380,6 +373,9 @@ pub(crate) fn client(global: &GlobalOptions, members: Vec<Address>) -> Client {
         .with_idempotency_keys();
     if let Some((name, password)) = &global.credentials {
         client = client.with_credentials(name, password);
+    }
+    if global.acts_as_host {
+        client = client.with_host_rights();
     }
     if let Some(limit) = global.timeout {
         client = client.with_timeout(limit);
@@ -394,9 +390,6 @@ pub(crate) fn client(global: &GlobalOptions, members: Vec<Address>) -> Client {
         client = client.with_connect_timeout(limit);
     }
     client = client.with_message_limits(global.message_limits);
-    if global.is_etcd_command {
-        client = client.with_grpc();
-    }
     if global.debug && global.hides_values {
         client = client.with_observer(print_step_without_body);
     } else if global.debug {
@@ -414,7 +407,6 @@ fn follow_credential_files(global: &GlobalOptions, client: &Client) {
         user: global.credentials.clone(),
         tls: global.tls.clone(),
     };
-    let needs_h2 = global.is_etcd_command && global.members.iter().any(|member| member.tls);
     client.set_credential_source(Box::new(move || {
         let report = |exit: Exit| {
             let reason = exit.reason();
@@ -423,10 +415,6 @@ fn follow_credential_files(global: &GlobalOptions, client: &Client) {
             ));
         };
         current = files.read(&current).map_err(report).ok()??;
-        if needs_h2 {
-            // Connecting reports the same error.
-            let _ = current.tls.offer_h2();
-        }
         stderr::line("etcdctl: credentials reloaded");
         Some(current.clone())
     }));

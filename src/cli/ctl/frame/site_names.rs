@@ -63,6 +63,7 @@ pub(crate) fn name_rollout(subject: &str) -> String {
 
 pub(crate) fn name_keys_in_error(site: &str, mut exit: Exit) -> Exit {
     exit.message = name_keys(site, &name_steps(&exit.message));
+    exit.verdict = exit.verdict.map(|verdict| name_keys(site, &verdict).into());
     exit
 }
 

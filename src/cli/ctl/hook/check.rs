@@ -11,9 +11,9 @@ use oxetcd_agent::hook::{
 };
 use oxetcd_agent::services::warn_of_unknown_names;
 use oxetcd_base::api::Api;
-use oxetcd_client::Request;
 use oxetcd_client::other_etcd::OtherEtcd;
 use oxetcd_client::report::read_own_report;
+use oxetcd_fleet::rollout::change::ROLLOUTS_OF_HOST_MAX;
 use oxetcd_fleet::rollout::order::OrderGraph;
 use oxetcd_hookfile::render::ClaimError;
 use oxetcd_hookfile::schema::advice::list_advice;
@@ -78,6 +78,7 @@ pub(crate) async fn check(
     }
     errors.extend(find_conflicts(hooks, &plans));
     errors.extend(find_cycles(hooks, names));
+    errors.extend(check_rollout_count(&plans));
 
     warn_of_unknown_services(global, &plans).await;
     warn_of_keys_elsewhere(global, &subjects).await;
@@ -124,6 +125,17 @@ pub(crate) async fn check(
     } else {
         Err(Exit::plain(1, errors.join("\n")))
     }
+}
+
+/// Returns an error if more hooks take turns than the cluster accepts from one host.
+fn check_rollout_count(plans: &[StatePlan]) -> Option<String> {
+    let count = plans.iter().filter(|plan| plan.at_once.is_some()).count();
+    if count <= ROLLOUTS_OF_HOST_MAX {
+        return None;
+    }
+    Some(format!(
+        "error: {count} hooks take turns, but a host may have only {ROLLOUTS_OF_HOST_MAX} of them; merge some"
+    ))
 }
 
 /// Returns the errors that keep this host from loading hooks from keys.
@@ -271,7 +283,8 @@ fn find_conflicts(hooks: &HookDirectory, checked: &[StatePlan]) -> Vec<String> {
     errors
 }
 
-/// Prints how the rendered files of these hooks would change.
+/// Prints how the rendered files of these hooks would change, and names their scripts. A hook that
+/// fails does not keep the others from being shown.
 ///
 /// # Errors
 ///
@@ -282,11 +295,21 @@ pub(crate) async fn print_differences(
     names: &[String],
     state: &Path,
 ) -> Result<(), Exit> {
+    let mut errors = Vec::new();
     let mut plans = Vec::new();
     let mut subjects = Vec::new();
     for name in names {
-        let plan = HookPlan::read(hooks, name, state);
-        let plan = plan.map_err(|error| Exit::plain(1, error.to_string()))?;
+        for note in hooks.read(name).iter().flat_map(Hook::describe_scripts) {
+            print_line(Some(name), &format!("note: {note}"));
+        }
+
+        let plan = match HookPlan::read(hooks, name, state) {
+            Ok(plan) => plan,
+            Err(error) => {
+                errors.push(error.to_string());
+                continue;
+            }
+        };
         subjects.extend(plan.subjects().into_iter().map(|subject| (name, subject)));
         match plan {
             HookPlan::State(plan) if plan.has_templates() => plans.push(*plan),
@@ -297,19 +320,38 @@ pub(crate) async fn print_differences(
     }
 
     warn_of_keys_elsewhere(global, &subjects).await;
-    if plans.is_empty() {
-        return Ok(());
+    if !plans.is_empty() {
+        let printed = print_previews(global, &plans, &mut errors).await;
+        if let Err(exit) = printed {
+            errors.iter().for_each(|error| print_line(None, error));
+            return Err(exit);
+        }
     }
 
-    let client = open(global, &plans).await?.client;
+    if errors.is_empty() {
+        Ok(())
+    } else {
+        Err(Exit::plain(1, errors.join("\n")))
+    }
+}
+
+/// Prints the differences of each hook that can be rendered, and adds the failures of the others to `errors`.
+async fn print_previews(
+    global: &GlobalOptions,
+    plans: &[StatePlan],
+    errors: &mut Vec<String>,
+) -> Result<(), Exit> {
+    let client = open(global, plans).await?.client;
     let mut previewer = Previewer::default();
-    for plan in &plans {
-        let files = previewer
-            .preview(plan, &client, print_line)
-            .await
-            .map_err(|failure| failure.error)?;
-        let files =
-            files.map_err(|error| Exit::plain(1, format!("{}: error: {error}", plan.name)))?;
+    for plan in plans {
+        let previewed = previewer.preview(plan, &client, print_line).await;
+        let files = match previewed.map_err(|failure| failure.error)? {
+            Ok(files) => files,
+            Err(error) => {
+                errors.push(format!("{}: error: {error}", plan.name));
+                continue;
+            }
+        };
 
         for file in files {
             if file.diff.is_empty() {
@@ -349,8 +391,8 @@ async fn warn_of_unknown_services(global: &GlobalOptions, plans: &[StatePlan]) {
 /// Prints nothing if the cluster is unreachable.
 async fn warn_of_keys_elsewhere(global: &GlobalOptions, subjects: &[(&String, Subject)]) {
     let client = Session::new(global).client;
-    // Request /version first, so that the client selects a reachable member.
-    if subjects.is_empty() || client.send(&Request::page("/version")).await.is_err() {
+    // Fetch the version first, so that the client selects a reachable member.
+    if subjects.is_empty() || client.fetch_version().await.is_err() {
         return;
     }
 

@@ -9,6 +9,7 @@ use clap::{ArgMatches, Command, value_parser};
 use oxetcd_agent::hook::{CommandSpec, OnFailure, Plan, Rules, run_watch};
 use oxetcd_base::api::Api;
 use oxetcd_base::util::duration::Unit;
+use oxetcd_hookfile::schema::turn::ShowOutput;
 use oxetcd_template::watched::subject::Subject;
 
 use super::service::{ConnectRetry, serve, to_exit};
@@ -51,7 +52,7 @@ pub(crate) fn command() -> Command {
         .args([
             args::key("Key to watch."),
             args::command(),
-            args::switch("recursive", "Also watch all keys below the key."),
+            args::switch("recursive", "Also watch all keys below the key.").short('r'),
             api_option("Keyspace of the key. In v3 a key need not begin with a slash, and an index is a revision."),
             args::number(
                 "after-index",
@@ -167,6 +168,7 @@ fn plan(matches: &ArgMatches) -> Result<Plan, Exit> {
             user: None,
             json: matches.get_flag("json"),
             timeout: timeout.transpose()?,
+            stops_at_failure: false,
         }),
         on_failure: match args::text(matches, "on-failure") {
             Some("stop") => OnFailure::Stop,
@@ -176,6 +178,7 @@ fn plan(matches: &ArgMatches) -> Result<Plan, Exit> {
         // Keep stderr compatible with etcdctl 0.4, which printed no exit codes. Print them only
         // under journald, or if the user passed a flag that 0.4 did not have.
         prints_codes: NEWER.iter().any(given) || std::env::var_os("JOURNAL_STREAM").is_some(),
+        show_output: ShowOutput::Nobody,
         state: matches.get_one::<PathBuf>("state").cloned(),
     })
 }

@@ -11,7 +11,7 @@ use oxetcd_system::host::stderr;
 
 use super::directory;
 use crate::Exit;
-use crate::frame::hook_directories::{DIRECTORY, STATE_DIRECTORY};
+use crate::frame::hook_directories::{STATE_DIRECTORY, find_hook_directory};
 
 /// Checks that no hook from another `--dir` would use the state of this host's hook of the same name. It would count as
 /// an edit of that hook, and prune its files.
@@ -22,7 +22,7 @@ pub(super) fn check_own_state(
 ) -> Result<(), Exit> {
     // A unit of the operator has chosen its state directory too.
     let is_chosen = matches.contains_id("state-dir") || std::env::var_os("INVOCATION_ID").is_some();
-    let (own, of_host) = (directory(matches), Path::new(DIRECTORY));
+    let (own, of_host) = (directory(matches), &find_hook_directory());
     if is_chosen || state != Path::new(STATE_DIRECTORY) || is_same_file(own, of_host) {
         return Ok(());
     }
@@ -47,7 +47,7 @@ pub(super) fn check_own_state(
 
 /// Checks that the example hook `name`, which writes `dest` and restarts its namesake, disturbs nothing if it is put into `directory`.
 pub(super) fn check_example(directory: &Path, name: &str, dest: &Path) -> Result<(), Exit> {
-    if !is_same_file(directory, Path::new(DIRECTORY)) {
+    if !is_same_file(directory, &find_hook_directory()) {
         return Ok(());
     }
 
@@ -67,7 +67,8 @@ pub(super) fn check_example(directory: &Path, name: &str, dest: &Path) -> Result
     if is_service_running() {
         return Err(Exit::usage(format!(
             "hook new: etcd-hooks would run the example at once, and {loss}: write it elsewhere with --dir, edit it, and \
-             then move it to {DIRECTORY}"
+             then move it to {}",
+            directory.display()
         )));
     }
     stderr::line(format_args!(
@@ -78,7 +79,7 @@ pub(super) fn check_example(directory: &Path, name: &str, dest: &Path) -> Result
 
 /// Returns whether a hook that is put into `directory` would run at once.
 pub(super) fn is_live(directory: &Path) -> bool {
-    is_same_file(directory, Path::new(DIRECTORY)) && is_service_running()
+    is_same_file(directory, &find_hook_directory()) && is_service_running()
 }
 
 fn is_service_running() -> bool {

@@ -59,7 +59,7 @@ fn encode(hooks: &Statuses, backup: Option<BackupStatus>, now: u64) -> String {
     sample.encode(Format::Prometheus)
 }
 
-fn values(hook: &HookStatus, now: u64) -> [(&'static str, u64); 10] {
+fn values(hook: &HookStatus, now: u64) -> [(&'static str, u64); 12] {
     let running = hook.running_since.filter(|_| hook.process.is_some());
     let is_held = hook.held.is_some() || hook.is_suspended();
     let is_failing = is_held
@@ -88,6 +88,8 @@ fn values(hook: &HookStatus, now: u64) -> [(&'static str, u64); 10] {
         ),
         ("oxetcd_hook_successes_total", hook.successes),
         ("oxetcd_hook_failures_total", hook.failures),
+        ("oxetcd_hook_failing_keys", hook.failing_keys as u64),
+        ("oxetcd_hook_skips_total", hook.skips.count),
     ]
 }
 

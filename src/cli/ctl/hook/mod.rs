@@ -5,6 +5,7 @@ pub(super) mod check;
 pub(super) mod convert;
 mod draft;
 pub(super) mod exec_watch;
+mod files;
 mod host_hooks;
 mod key_hooks;
 pub(super) mod metrics;
@@ -38,8 +39,8 @@ use oxetcd_system::host::systemd::sandbox::is_service;
 
 use self::service::{ConnectRetry, serve, to_exit};
 use super::{Exit, GlobalOptions};
-use crate::frame::hook_directories::{DIRECTORY, STATE_DIRECTORY};
-use crate::frame::terminal::log::print_line;
+use crate::frame::hook_directories::{DIRECTORY, STATE_DIRECTORY, find_hook_directory};
+use crate::frame::terminal::log::{print_line, queue_line};
 use crate::frame::terminal::{output, table};
 use crate::frame::{args, session};
 
@@ -64,7 +65,7 @@ pub(super) fn describe_file() -> String {
          exec-watch. Such a hook also takes:\n\n{}\nA state hook has reload, restart, templates or once. It acts on the current state of the keys \
          instead, and also takes:\n\n{}\nEach item of templates has:\n\n{}\nAn item of files is a template, or has dest and one \
          of:\n\n{}\nThe directory and the files must belong to root and be \
-         writable by root only.\n\nIf the directory has a file {OPT_IN_FILE} with a line such as `prefixes: [/hooks/web]`, \
+         writable by root only. If /etc/oxetcd exists, it takes the place of /etc/etcd, which may then belong to etcd.\n\nIf the directory has a file {OPT_IN_FILE} with a line such as `prefixes: [/hooks/web]`, \
          each key below those prefixes is a hook too. Whoever may write such a key is root on this host.",
         describe(HOOK_KEYS, HookKind::Any),
         describe(HOOK_KEYS, HookKind::Events),
@@ -112,7 +113,7 @@ pub(super) fn command() -> Command {
         )
         .subcommand(
             Command::new("list")
-                .about("List the hooks with their keys and commands.")
+                .about("List the hooks with their keys, commands and files.")
                 .after_help("Example: etcdctl hook list")
                 .args([directory.clone(), state_option()]),
         )
@@ -154,7 +155,7 @@ pub(super) fn command() -> Command {
 
 fn directory_option() -> Arg {
     args::option("dir", "DIRECTORY", "Directory of the hooks.")
-        .default_value(DIRECTORY)
+        .default_value(find_hook_directory().into_os_string())
         .value_parser(value_parser!(PathBuf))
 }
 
@@ -204,7 +205,7 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             schema["$schema"] = json!("http://json-schema.org/draft-07/schema#");
             Ok(output::print(&format!("{schema:#}\n"))?)
         }
-        "status" => status::run(global, &state_directory(matches)),
+        "status" => status::run(global, matches, &state_directory(matches)),
         "write" => {
             // Use `--state-dir` or the default path, but not the `STATE_DIRECTORY` environment
             // variable. `hook write` runs in another service's `ExecStartPre=`, so that variable
@@ -239,8 +240,17 @@ fn check(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
             let hooks = open_all(matches, &state)?;
             let state = names.is_empty().then_some(state.as_path());
             let names = names_or_all(&hooks, matches)?;
-            let checking = check::check(global, &hooks, &names, must_render, state);
-            session::block_on(None, checking)
+            session::block_on(None, async {
+                // Only these hooks are this host's own. A path may name the hook of any host.
+                let mut errors = other_etcd::check_rollouts(global, &hooks, &names).await;
+                let checked = check::check(global, &hooks, &names, must_render, state).await;
+                if errors.is_empty() {
+                    return checked;
+                }
+
+                errors.extend(checked.err().map(|exit| exit.message));
+                Err(Exit::plain(1, errors.join("\n")))
+            })
         }
     }
 }
@@ -309,15 +319,16 @@ fn list(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let mut rows = Vec::new();
     let mut items = Vec::new();
     for name in hooks.names() {
-        let (key, source, command) = match hooks.read(name) {
+        let (key, source, command, files) = match hooks.read(name) {
             Ok(hook) => (
                 hook.format_keys(),
                 hook.source.as_ref().map(|source| source.label()),
                 hook.command_line(),
+                Vec::from_iter(hook.list_dests().map(|dest| dest.display().to_string())),
             ),
             Err(error) => {
                 let first_line = error.to_string().lines().take(1).collect();
-                (String::from("-"), None, first_line)
+                (String::from("-"), None, first_line, Vec::new())
             }
         };
 
@@ -325,25 +336,35 @@ fn list(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
         if let Some(source) = &source {
             item["source"] = json!(source);
         }
+        if !files.is_empty() {
+            item["files"] = json!(files);
+        }
         items.push(item);
-        rows.push([
-            name.clone(),
-            key,
-            source.unwrap_or_else(|| String::from("local")),
-            command,
-        ]);
+
+        let source = source.unwrap_or_else(|| String::from("local"));
+        rows.push([name.clone(), key, source, files.join(" "), command]);
     }
 
-    let text = if items.iter().any(|item| item.get("source").is_some()) {
-        table::aligned(["NAME", "KEY", "SOURCE", "COMMAND"], &rows)
-    } else {
-        let rows = Vec::from_iter(
-            rows.into_iter()
-                .map(|[name, key, _, command]| [name, key, command]),
-        );
-        table::aligned(["NAME", "KEY", "COMMAND"], &rows)
+    let has = |field: &str| items.iter().any(|item| item.get(field).is_some());
+    let text = match (has("source"), has("files")) {
+        (true, true) => format_list(&rows, [0, 1, 2, 3, 4]),
+        (true, false) => format_list(&rows, [0, 1, 2, 4]),
+        (false, true) => format_list(&rows, [0, 1, 3, 4]),
+        (false, false) => format_list(&rows, [0, 1, 4]),
     };
     global.output.print_result(&text, &json!(items))
+}
+
+/// Formats the table of `hook list`, with only the columns at the positions `shown`.
+fn format_list<const N: usize>(rows: &[[String; 5]], shown: [usize; N]) -> String {
+    const HEADINGS: [&str; 5] = ["NAME", "KEY", "SOURCE", "FILES", "COMMAND"];
+
+    let to_cell = |text: &String| table::or_dash(Some(text).filter(|text| !text.is_empty()));
+    let rows = Vec::from_iter(
+        rows.iter()
+            .map(|row| shown.map(|column| to_cell(&row[column]))),
+    );
+    table::aligned(shown.map(|column| HEADINGS[column]), &rows)
 }
 
 fn run_until_stopped(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
@@ -402,7 +423,7 @@ fn run_until_stopped(global: &GlobalOptions, matches: &ArgMatches) -> Result<(),
             // safe, because the hook loader then refuses to run such hooks.
             let verified = key_hooks::to_verified_client(global, &client)
                 .unwrap_or_else(|| Arc::clone(&client));
-            let ended = run_hooks(set, loaded, client, verified, shutdown, print_line).await;
+            let ended = run_hooks(set, loaded, client, verified, shutdown, queue_line).await;
             ended.map(|()| 0).map_err(|error| to_exit(&error))
         },
     )
@@ -429,7 +450,7 @@ fn choose_default_state(matches: &ArgMatches) -> PathBuf {
     };
 
     let has_own_hooks = match matches.try_get_one::<PathBuf>("dir") {
-        Ok(Some(directory)) => directory != Path::new(DIRECTORY),
+        Ok(Some(directory)) => *directory != find_hook_directory(),
         Ok(None) | Err(_) => personal.exists() && !shared.exists(),
     };
     if has_own_hooks { personal } else { shared }
@@ -480,11 +501,13 @@ mod tests {
                 is_of(key) && (key.is_default && key.name != "recursive" || is_needed(key))
             };
             let (with_defaults, required) = (parse(&file(with_defaults)), parse(&required));
-            let timeout = |text: &str| text.replace("timeout: Some(300s)", "timeout: None");
-            assert_eq!(
-                timeout(&format!("{with_defaults:?}")),
-                format!("{required:?}")
-            );
+
+            // A hook records whether these settings are written, because other defaults depend on that.
+            let unwritten = format!("{with_defaults:?}")
+                .replace("timeout: Some(300s)", "timeout: None")
+                .replace("strict: Some(true)", "strict: None")
+                .replace("wait: Some(Wait { min: 1s, max: 10s })", "wait: None");
+            assert_eq!(unwritten, format!("{required:?}"));
         }
         let keys = || {
             HOOK_KEYS

@@ -34,43 +34,19 @@ key: /config/NAME
 # With this line, the key is one of the v3 API; without it, one of v2.
 # api: v3
 
-# A type mistake in a template, such as arithmetic on the text of a key, is an error instead of a warning.
-strict: true
-
-files:
+templates:
   - dest: /etc/NAME.conf
     # Or `source: NAME.conf.j2`, a file beside this one.
     inline: |
       # Written by etcd's hook NAME; changes are overwritten.
       port = {{ get('/config/NAME/port', 8080) }}
-    # Private, because keys may be secret. Add `owner` if the service does not read the file as root.
-    mode: "0600"
-    # Runs before the file is replaced; if it fails, the old one is kept.
-    # check: [/usr/sbin/NAME, --check, "{{path}}"]
-
-# A file that this hook has created is removed when it leaves `files`.
-prune: true
 
 # Restarted once after a file has changed, unless it is stopped. Or use `reload`, or any `command`.
 restart: NAME.service
-# The announcements of these services are withdrawn meanwhile.
-services: ["NAME"]
-timeout: 60
 
-# Repeated after the restart until it passes, for up to `verify-timeout` seconds. If it does not, the last good files return.
-# A request is a better test: curl -fs localhost:8080/health
+# Repeated after the restart until it passes, for up to 30 s. If it does not, the last good file returns, and
+# the other members and workers keep theirs. A request is a better test: curl -fs localhost:8080/health
 verify: [systemctl, is-active, --quiet, "NAME.service"]
-verify-timeout: 15
-on-failure: rollback
-
-# Hosts with this hook take turns, and the first failure halts the change for the others. This needs oxetcd.
-# Remove this and `on-failure` for a load balancer, which must follow /services at once.
-rollout: {at-once: 1}
-# For a service with a quorum:
-# min-healthy: majority
-
-# Changes are gathered until there was none for `min` seconds, and for at most `max` seconds.
-wait: {min: 1, max: 10}
 
 # To run a command for each change instead, keep only `key` and `api`; the change is in its environment:
 # recursive: true
@@ -106,7 +82,7 @@ pub(crate) fn run(
     }
 
     let other_etcd = other_etcd::find_anonymously(global.mode, matches);
-    let mut text = format_example(other_etcd.is_none()).replace("NAME", name);
+    let mut text = adapt_help(TEXT).replace("NAME", name);
 
     let is_default = matches.value_source("api") == Some(ValueSource::DefaultValue);
     let expects_v3 = global.mode == Mode::Etcd || other_etcd.is_some_and(|server| !server.has_v2);
@@ -144,13 +120,6 @@ pub(crate) fn run(
     global.output.print_result(&text, &json)
 }
 
-/// Returns the example, without its paragraph about `rollout` if the server has no rollouts.
-fn format_example(has_rollouts: bool) -> String {
-    let is_supported = |paragraph: &&str| has_rollouts || !paragraph.contains("\nrollout:");
-    let paragraphs = Vec::from_iter(TEXT.split("\n\n").filter(is_supported));
-    adapt_help(&paragraphs.join("\n\n")).into_owned()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -165,11 +134,7 @@ mod tests {
             oxetcd_hookfile::units::list_named_units(&hook),
             ["proxy.service"]
         );
-        assert!(hook.files.is_strict);
-        assert!(hook.rolls_back && hook.verify.is_some());
-        assert_eq!(hook.at_once, Some(1));
-        assert_eq!(hook.turn.services, Some(vec!["proxy".to_owned()]));
-        assert_eq!(hook.templates[0].mode, Some(0o600));
+        assert!(hook.implies_rollback() && hook.implies_turns());
         assert!(hook.list_warnings().is_empty());
     }
 }

@@ -1,4 +1,4 @@
-//! The limits of hooks on a server that is etcd itself.
+//! The limits of hooks on a server that is etcd itself, and on a host without a daemon.
 
 use std::path::Path;
 use std::time::Duration;
@@ -7,11 +7,12 @@ use clap::ArgMatches;
 use tokio::time::timeout;
 
 use oxetcd_base::api::Api;
+use oxetcd_client::RecordError;
 use oxetcd_client::other_etcd::{OtherEtcd, find_other_etcd};
 use oxetcd_fleet::hook_keys::SOURCE_NAME;
+use oxetcd_hookfile::schema::directory::HookDirectory;
 use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_hookfile::schema::opt_in::read_opt_in;
-use oxetcd_hookfile::schema::warnings::list_warnings_without_rollouts;
 
 use crate::GlobalOptions;
 use crate::frame::mode::Mode;
@@ -49,9 +50,35 @@ pub(super) fn list_errors(server: &OtherEtcd, name: &str, hook: &Hook) -> Vec<St
     errors
 }
 
+/// Returns an error for each of the hooks `names` that writes `rollout`, if this host cannot take turns.
+pub(super) async fn check_rollouts(
+    global: &GlobalOptions,
+    hooks: &HookDirectory,
+    names: &[String],
+) -> Vec<String> {
+    let has_rollout = |name: &&String| hooks.read(name).is_ok_and(|hook| hook.at_once.is_some());
+    let in_turns = Vec::from_iter(names.iter().filter(has_rollout));
+    if in_turns.is_empty() {
+        return Vec::new();
+    }
+
+    let client = Session::new(global).client;
+    let answer = timeout(TIMEOUT, client.fetch_own_name()).await;
+    if !matches!(answer, Ok(Err(RecordError::Hostless(_)))) {
+        return Vec::new();
+    }
+
+    let describe = |name: &String| {
+        format!(
+            "{name}: error: `rollout` needs a member or a worker on this host, and the hook reaches none; run a worker here, or remove `rollout`"
+        )
+    };
+    in_turns.into_iter().map(describe).collect()
+}
+
 /// Returns the warnings about a hook that runs on that server.
 pub(super) fn list_warnings(hook: &Hook) -> Vec<String> {
-    let mut warnings = list_warnings_without_rollouts(hook);
+    let mut warnings = hook.list_warnings();
     if !hook.after.is_empty() {
         warnings.push(String::from(
             "`after` waits only for the hooks of this host, because the server is not oxetcd",

@@ -1,4 +1,4 @@
-//! `etcdctl hook retry`: asks a local hook to retry a change that it has rolled back.
+//! `etcdctl hook retry`: asks a local hook to retry the changes that have failed.
 
 use std::path::Path;
 
@@ -12,7 +12,7 @@ use crate::{Exit, GlobalOptions};
 
 pub(crate) fn command() -> Command {
     Command::new("retry")
-        .about("Let a hook of this host try the state again that it has rolled back.")
+        .about("Let a hook of this host try again what it has rolled back, or the events that have failed.")
         .after_help("Example: etcdctl hook retry app")
         .arg(args::required("name", "NAME", "Name of the hook."))
 }

@@ -8,6 +8,7 @@ use futures_util::FutureExt;
 
 use oxetcd_agent::announce::health::{CheckIntervals, Thresholds};
 use oxetcd_agent::announce::{Check, Entry, PrimaryCheck, SECOND, Service};
+use oxetcd_agent::drain::DrainWatch;
 use oxetcd_agent::lock::Signals;
 use oxetcd_base::api::Api;
 use oxetcd_client::report::Publisher;
@@ -87,6 +88,12 @@ pub(crate) fn command() -> Command {
             "Forget this instance when its host shuts down or is silent for ten minutes, as suits autoscaling.",
         )
         .default_value("false"),
+        args::boolean(
+            "ignore-drain",
+            "Announce a fact about this host, such as its SSH key, instead of an instance. No drain or turn removes the key, \
+             or waits for it.",
+        )
+        .default_value("false"),
         args::option(
             "unit",
             "UNIT",
@@ -148,6 +155,12 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         Some("") | None => PrimaryCheck::from_site_unit(),
         Some(command) => Some(PrimaryCheck::from_command(command, interval, timeout)),
     };
+    let is_fact = matches.get_one("ignore-drain") == Some(&true);
+    if is_fact && (primary.is_some() || matches.get_one("redundant") == Some(&true)) {
+        return Err(Exit::usage(
+            "--ignore-drain announces no instance, so --primary and --redundant do not apply; leave them out",
+        ));
+    }
     let thresholds = Thresholds {
         failures: number("check-failures").unwrap_or(1),
         successes: number("check-successes").unwrap_or(1),
@@ -157,7 +170,12 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         let mut signals = Signals::fatal()?;
         systemd::ready("starting");
         let session = &Session::new(global);
-        let (client, drain) = (&session.client, watch_drains(session));
+        let client = &session.client;
+        let drain = if is_fact {
+            DrainWatch::disabled()
+        } else {
+            watch_drains(session)
+        };
         let publisher = Publisher::start_with_interval(client, interval);
         let connect = || {
             let syncing = async move {
@@ -182,6 +200,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             unit: args::text(matches, "unit").filter(|unit| !unit.is_empty()),
             redundant: matches.get_one("redundant").copied(),
             is_ephemeral: matches.get_one("ephemeral") == Some(&true),
+            is_fact,
             has_default_delay: has_default_delay(matches),
             may_leave_endpoints: global.sync,
         };

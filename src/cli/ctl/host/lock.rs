@@ -1,5 +1,7 @@
 //! `etcdctl with-lock`.
 
+use std::time::Duration;
+
 use clap::{ArgMatches, Command};
 use nix::sys::signal::Signal;
 
@@ -37,7 +39,7 @@ pub(crate) fn command() -> Command {
              Signals are passed on to the process group; Ctrl-Z is refused. As the main process of a systemd unit, \
              etcdctl reports whether it waits or holds the lock, and exits with 0 on a stop.\n\n\
              The exit status is that of the command; 128 plus the signal number if a signal ended the command or the wait; \
-             4 if the lock was lost or the host was drained.",
+             4 if the lock was lost, the host was drained, or --once-within could not read or record a success.",
         )
         .args([
             args::key("Directory of the lock; it is created if it does not exist."),
@@ -49,13 +51,19 @@ pub(crate) fn command() -> Command {
             )
             .value_parser(parse_ttl)
             .default_value(TTL),
+            args::option(
+                "once-within",
+                "SECONDS",
+                "Skip the command, with status 0, if it has succeeded on any host within this time, in seconds or with a unit.",
+            )
+            .value_parser(parse_ttl),
             args::switch("ignore-drain", "Run the command also while this host is drained."),
         ])
 }
 
 /// Returns the same command as `lock`, which is etcd's command on a host with the setting.
 pub(crate) fn old_command() -> Command {
-    let about = "Do the same as with-lock; with ETCDCTL_DEFAULT_API=3, the same as v3 lock.";
+    let about = "Do the same as with-lock; with ETCDCTL_API=3, the same as v3 lock.";
     command()
         .name("lock")
         .about(about)
@@ -74,6 +82,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             return Err(Exit::refused("Key and command to run required"));
         }
         let ttl = matches.get_one::<u64>("ttl").copied().unwrap_or_default();
+        let once_within = matches.get_one::<u64>("once-within").copied();
         let mut signals = Signals::fatal()?;
         let publisher = Publisher::start(&session.client);
         let drain = if matches.get_flag("ignore-drain") {
@@ -86,6 +95,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             key,
             ttl,
             words: &words,
+            once_within: once_within.map(Duration::from_secs),
             publisher: &publisher,
             drain: &drain,
         };
@@ -112,9 +122,10 @@ impl From<LockError> for Exit {
                 Self::usage(text)
             }
             LockError::NoResponse(..) => Self::unreachable(text),
-            LockError::Removed(_) | LockError::Drained(_) | LockError::DrainUnknown(_) => {
-                Self::refused(text)
-            }
+            LockError::Removed(_)
+            | LockError::Drained(_)
+            | LockError::DrainUnknown(_)
+            | LockError::Unrecorded(_) => Self::refused(text),
             LockError::NotRenewed(_, cause) => Self::refused(text)
                 .unauthorized_if(cause.is_some_and(|cause| cause.is_unauthorized())),
         }

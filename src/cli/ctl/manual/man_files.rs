@@ -53,7 +53,6 @@ addr = \"10.0.0.1:7001\"";
 const HOOK_EXAMPLE: &str = "\
 # /etc/etcd/hooks.d/proxy.yaml
 key: /services
-strict: true
 templates:
   - dest: /etc/proxy.conf
     check: [proxy, --check, \"{{path}}\"]
@@ -249,8 +248,8 @@ fn hooks() -> String {
     }
     paragraph(
         &mut page,
-        "A value of more than 128 KiB, with a NUL character, or that is not UTF-8 is not set; with json it is still in \
-         the event. With api v3, the action is set, delete (also when a lease expires) or get, the index is the \
+        "No variable can hold a NUL character or 128 KiB, so a change with such a value fails unless the hook has json. Such \
+         a previous value is only left unset. With api v3, the action is set, delete (also when a lease expires) or get, the index is the \
          revision, and there is no TTL. A v3 key that is not UTF-8 is left out with a warning, and templates also \
          leave out one that is not a clean path.",
     );

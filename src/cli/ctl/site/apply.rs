@@ -378,7 +378,7 @@ impl<'a> SiteJob<'a> {
             &mut self.report,
         ))
         .await;
-        results::report_hosts(comparison, &applied.results, &mut self.report)?;
+        results::report_hosts(comparison, change.id, &applied.results, &mut self.report)?;
         report_doubts(session, &applied.view, &mut self.report);
         applied.health
     }

@@ -11,15 +11,17 @@ use oxetcd_fleet::rollout::{HookResult, HookStage};
 
 use super::comparison::Comparison;
 use crate::Exit;
+use crate::wait::change::in_force::count_hosts;
 use crate::wait::change::report::ChangeReport;
 use crate::wait::explain::to_line;
 
 /// Whether each service of one host has changed. `None` means that the host has not confirmed it.
 type Services<'a> = BTreeMap<&'a str, Option<bool>>;
 
-/// Prints a line for each host. Fails if the outcome lacks a reachable host on which the plan has an effect.
+/// Prints a line for each host, and sets the verdict. Fails if the outcome lacks a reachable host on which the plan has an effect.
 pub(super) fn report_hosts(
     comparison: &Comparison,
+    change: Option<u64>,
     hooks: &[HookResult],
     report: &mut ChangeReport,
 ) -> Result<(), Exit> {
@@ -48,15 +50,23 @@ pub(super) fn report_hosts(
     let width = hosts.keys().map(|name| name.len()).max().unwrap_or(0);
     let mut text = String::new();
     let mut json = Map::new();
+    let mut confirmed = BTreeMap::new();
     for (name, services) in hosts {
         let (state, names) = summarize(&services);
         text += to_line(&format!("{name:width$}  {state:9}  {names}")).trim_end();
         text.push('\n');
         json.insert(name.to_owned(), state.into());
+        confirmed.insert(name, services.values().all(Option::is_some));
     }
     report.add("hosts", &text, Value::Object(json))?;
 
     if unconfirmed.is_empty() {
+        let outcome = change.map(|id| format!("Change {id} succeeded. "));
+        report.set_verdict(format!(
+            "{}The site is in force on {}.",
+            outcome.unwrap_or_default(),
+            count_hosts(&confirmed)
+        ));
         return Ok(());
     }
     report.mark_incomplete();

@@ -36,16 +36,6 @@ pub(crate) fn select_cluster(
     }
 }
 
-/// Warns that a command of etcd 3 does not use the site in whose directory it runs, unlike our own commands.
-pub(crate) fn warn_of_ignored_site() {
-    if let Some(file) = find_enclosing_site() {
-        stderr::line(format_args!(
-            "etcdctl: warning: this command of etcd 3 ignores {}, and uses the default cluster; for the site, put v3 before the command",
-            file.display()
-        ));
-    }
-}
-
 fn select_enclosing_site(verb: &str, global: GlobalOptions) -> Result<GlobalOptions, Exit> {
     let Some(file) = find_enclosing_site() else {
         return Ok(global);

@@ -10,8 +10,8 @@ use tokio::time::timeout;
 use oxetcd_system::host::stderr;
 
 use super::status_screen::SiteScreen;
-use crate::cluster::health::member_table;
 use crate::cluster::health::survey::{self, Answered, Survey};
+use crate::cluster::health::{failing_hooks, member_table};
 use crate::frame::args;
 use crate::frame::session::{self, Session};
 use crate::frame::terminal::output;
@@ -21,7 +21,7 @@ use crate::{Exit, GlobalOptions, Output};
 /// The time between two updates of `--watch`.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// The longest wait for the halts, which a cluster without a leader cannot list.
+/// The longest wait for the halts and the hooks, which a cluster without a leader cannot list.
 const HALTS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Clears a terminal.
@@ -37,7 +37,7 @@ pub(crate) fn command() -> Command {
              With SITE, it prints each service's healthy instances and applied commit, the cause of each fault, and the \
              commands that help. It exits with 5 if a service has a problem. With SERVICE, it does so for one service.\n\
              \n\
-             Without either, it prints the members, and mentions halted rollouts on stderr. \
+             Without either, it prints the members, and mentions halted rollouts and failing hooks on stderr. \
              LAG is the number of entries by which a member trails the most advanced one. STORE is the size of all keys and \
              values. FREE is the free space on the disk of its data directory. VERSION is its release of oxetcd. \
              CLUSTER-VERSION is the cluster version in effect, then the highest that the member supports.",
@@ -93,7 +93,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
                             .total_timeout
                             .is_none_or(|limit| started.elapsed() + HALTS_TIMEOUT < limit)
                     {
-                        mention_halts(session).await;
+                        tokio::join!(mention_halts(session), mention_hooks(session));
                     }
                     survey::refuse_split(&survey.conflicts)
                 }
@@ -132,4 +132,14 @@ async fn mention_halts(session: &Session) {
             stderr::line(format!("halted: {summary}; see etcdctl rollout status"));
         }
     }
+}
+
+/// Names the failing hooks of all hosts on stderr, with their output.
+async fn mention_hooks(session: &Session) {
+    if matches!(session.output, Output::Json) {
+        return;
+    }
+
+    let lines = timeout(HALTS_TIMEOUT, failing_hooks::describe(session)).await;
+    lines.unwrap_or_default().iter().for_each(stderr::line);
 }

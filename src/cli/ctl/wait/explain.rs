@@ -15,7 +15,9 @@ use oxetcd_fleet::report::view::Presence;
 use oxetcd_fleet::rollout::advice::{
     format_command, format_host_command, format_resume, format_undo,
 };
-use oxetcd_fleet::rollout::{Group, ListedBlocker, ListedHalt, ListedHost, ListedRollout, Phase};
+use oxetcd_fleet::rollout::{
+    Group, HookStage, ListedBlocker, ListedHalt, ListedHost, ListedRollout, Phase,
+};
 use oxetcd_fleet::site_names::name_steps;
 
 use super::suspects::describe_origin;
@@ -83,7 +85,7 @@ pub(crate) fn to_line(text: &str) -> String {
     text.replace(report::is_control, " ")
 }
 
-/// Returns the display name of a host's phase. A waiting host is shown as `halted` while its rollout is halted.
+/// Returns the display name of a host's phase. A waiting host is shown as `not changed` while its rollout is halted.
 pub(crate) fn name_phase(rollout: &ListedRollout, host: &ListedHost) -> &'static str {
     let is_waiting =
         host.phase == Phase::Waiting || (host.phase == Phase::Applied && host.waits_for.is_some());
@@ -101,7 +103,7 @@ pub(crate) fn name_phase(rollout: &ListedRollout, host: &ListedHost) -> &'static
     } else if host.reason.is_some() {
         "cannot begin"
     } else if rollout.halt.is_some() {
-        "halted"
+        HookStage::Halted.name(None)
     } else if is_paused {
         "paused"
     } else {
@@ -189,7 +191,7 @@ pub(super) fn hide_output(rollouts: &mut [ListedRollout]) {
 
 /// Formats the output of the failed hook step as quoted lines. If the output is hidden, returns a
 /// hint that root can read it with `etcdctl host show`.
-fn describe_output(session: &Session, group: &Group, halt: &ListedHalt) -> Vec<String> {
+pub(super) fn describe_output(session: &Session, group: &Group, halt: &ListedHalt) -> Vec<String> {
     // Suggest `host show`, which can still print the failed step's output after the change is
     // undone. `rollout status` cannot.
     let show = format_host_command("show", &halt.host);
@@ -219,6 +221,8 @@ pub(super) fn list_remedies(rollout: &ListedRollout, halt: &ListedHalt) -> Vec<S
     let mut lines = Vec::new();
     if let Some(id) = halt.find_change_to_undo() {
         lines.push(format!("to take change {id} back: {}", format_undo(id)));
+    } else if let Some((purpose, command)) = halt.advise_last_good() {
+        lines.push(format!("{purpose}: {command}"));
     }
     lines.extend(list_repairs(rollout, halt));
     lines
@@ -251,7 +255,7 @@ pub(super) fn list_repairs(rollout: &ListedRollout, halt: &ListedHalt) -> Vec<St
     }
     if halt.is_of_file {
         lines.push(format!(
-            "the keys work with another hook file; hosts whose file may have the mistake that failed on {} stay halted",
+            "the keys work with another hook file; hosts whose file may have the mistake that failed on {} do not change",
             halt.host
         ));
     }

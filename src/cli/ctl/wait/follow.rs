@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use oxetcd_base::access::site_layout as layout;
 use oxetcd_base::api::Api;
@@ -34,10 +34,6 @@ pub(crate) const NEW_HOOK_DELAY: Duration = Duration::from_secs(5);
 
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The interval between polls for a site at the start of a change and of its last turns, when the
-/// change can end within the usual interval.
-const SITE_FIRST_PAUSE: Duration = Duration::from_millis(50);
-
 /// The minimum time to wait for hosts to confirm that they have reread their keys and hook files.
 /// It applies even if `--timeout` is shorter.
 pub(super) const CONFIRMATION_MIN: Duration = Duration::from_secs(2);
@@ -61,8 +57,6 @@ pub(crate) struct ChangePoller {
     pub(crate) followed: FollowedChange,
     steps: WaitProgress,
     causes: EarlyCauses,
-    /// The time after the first poll at which a hook was last seen waiting.
-    last_queued: Duration,
 }
 
 impl AwaitedHooks {
@@ -238,11 +232,11 @@ impl ChangePoller {
             followed: FollowedChange::new(id),
             steps: WaitProgress::default(),
             causes: EarlyCauses::default(),
-            last_queued: Duration::ZERO,
         }
     }
 
-    /// Reads the change once, and prints its progress. `waited` is the time since the first poll.
+    /// Reads the change as soon as it ends, or else after `POLL_INTERVAL`, and prints its progress.
+    /// `waited` is the time since the first poll.
     /// Returns the pause before the next poll, or `None` if the time is over.
     pub(crate) async fn poll(
         &mut self,
@@ -251,6 +245,7 @@ impl ChangePoller {
         deadline: &mut WaitDeadline,
         waited: Duration,
     ) -> Result<Option<Duration>, Exit> {
+        let started = Instant::now();
         let followed = &mut self.followed;
         let previous = followed.progress.hooks.clone();
         let query = ProgressQuery {
@@ -261,7 +256,7 @@ impl ChangePoller {
         // Read the progress first and the rollouts second. If the progress shows a failure, the
         // rollouts then already include the resulting halt.
         let read = || async {
-            let progress = session.client.fetch_progress(&query).await?;
+            let progress = session.client.await_outcome(&query, POLL_INTERVAL).await?;
             Ok::<_, RecordError>((progress, hooks.fetch_rollouts(session, &[]).await?))
         };
         match deadline.retry(session, read).await {
@@ -290,26 +285,9 @@ impl ChangePoller {
             return Ok(None);
         }
 
-        let usual = choose_pause(overview, waited, deadline.remaining());
-        if !hooks.is_site {
-            return Ok(Some(usual));
-        }
-
-        let in_last_turns = if results.iter().any(|hook| hook.stage == HookStage::Waiting) {
-            self.last_queued = waited;
-            None
-        } else {
-            Some(waited.saturating_sub(self.last_queued))
-        };
-        Ok(Some(usual.min(limit_site_pause(waited, in_last_turns))))
+        let pause = choose_pause(overview, waited, deadline.remaining());
+        Ok(Some(pause.saturating_sub(started.elapsed())))
     }
-}
-
-/// Returns the longest delay before the next poll of a site's change. `in_last_turns` is the time
-/// since the last hook has stopped waiting.
-fn limit_site_pause(waited: Duration, in_last_turns: Option<Duration>) -> Duration {
-    let pause = in_last_turns.map_or(waited / 10, |elapsed| elapsed / 100);
-    pause.max(SITE_FIRST_PAUSE)
 }
 
 /// Gives the hosts time to report a new hook. The first report does not end this wait, because the other hosts may be
@@ -364,7 +342,7 @@ async fn refuse_unwatched(
         }
         all => all.join(" or "),
     };
-    let mut text = format!("no state hook watches {keys}");
+    let mut text = format!("no hook watches {keys}");
 
     query.api = match query.api {
         Api::V2 => Api::V3,
@@ -390,23 +368,4 @@ async fn refuse_unwatched(
         );
     }
     Exit::refused(to_line(&format!("{text}: see etcdctl host list")))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_site_is_polled_quickly_only_while_its_change_may_soon_end() {
-        for (waited, in_last_turns, millis) in [
-            (0, None, 50),
-            (30, None, 3000),
-            (30, Some(4), 50),
-            (90, Some(60), 600),
-        ] {
-            let in_last_turns = in_last_turns.map(Duration::from_secs);
-            let limit = limit_site_pause(Duration::from_secs(waited), in_last_turns);
-            assert_eq!(limit.as_millis(), millis, "{waited} {in_last_turns:?}");
-        }
-    }
 }

@@ -2,18 +2,20 @@
 
 use serde_json::{Value, json};
 
-use oxetcd_fleet::report::phrases::tells_of_denied_read;
+use oxetcd_base::util::plural::join_names;
+use oxetcd_fleet::report::phrases::{tells_of_denied_read, tells_of_foreign_file};
+use oxetcd_fleet::rollout::advice::format_host_command;
 use oxetcd_fleet::rollout::{
     AutomaticUndo, ChangeOutcome, ChangeProgress, Group, HookResult, HookStage, ListedHalt,
     ListedRollout, Overview, Phase, Supersession, Suspect,
 };
 
 use super::deadline::WaitDeadline;
-use super::explain::{self, SilentHosts, describe, indent, name_phase, to_line};
+use super::explain::{self, SilentHosts, describe, name_phase, to_line};
 use super::faults::describe_lost_instances;
 use super::hooks::{
     DETAILED_FAILURES_MAX, HookLine, RETIRED, detail_hook, find_participant, find_rollout,
-    list_hosts_at, name_stage, summarize_hook, to_wait_json,
+    format_lines, list_hosts_at, merge_lines, name_stage, to_wait_json,
 };
 use super::status::list_notes;
 use super::suspects::{describe_suspects, read_change};
@@ -47,19 +49,12 @@ impl FollowedChange {
 
     pub(crate) fn has_succeeded(&self) -> bool {
         self.progress.outcome == Some(ChangeOutcome::Succeeded)
+            && self.progress.crashed_on.is_empty()
     }
 
     pub(crate) fn is_undone_by_cluster(&self) -> bool {
         let outcome = self.progress.outcome.as_ref();
         outcome.is_some_and(ChangeOutcome::is_undone_automatically)
-    }
-
-    /// Returns whether this change has halted a rollout, even if an undo or a later change has since ended the halt.
-    pub(crate) fn has_caused_halt(&self) -> bool {
-        self.progress
-            .hooks
-            .iter()
-            .any(|hook| self.find_halt(hook).is_some())
     }
 
     /// Returns whether it is too early to know which hooks the change affects.
@@ -107,8 +102,13 @@ impl FollowedChange {
         steps
     }
 
-    /// Formats one status line per host and hook. Hooks that take part in a rollout come first.
+    /// Formats the state of each hook on each host.
     pub(crate) fn format_hosts(&self) -> String {
+        format_lines(&self.overview, self.list_final_steps())
+    }
+
+    /// Lists the states to print after the wait. Hooks that take part in a rollout come first.
+    fn list_final_steps(&self) -> Vec<HookLine<'_>> {
         let mut lines = self.list_steps();
         lines.retain(|line| !line.is_routine_load());
 
@@ -135,9 +135,6 @@ impl FollowedChange {
             (lacks_rollout, line.group, line.host)
         });
         lines
-            .iter()
-            .map(|line| line.format(&self.overview))
-            .collect()
     }
 
     pub(crate) async fn to_json(&self, session: &Session) -> Value {
@@ -162,14 +159,19 @@ impl FollowedChange {
         json
     }
 
-    /// Returns a multi-line message that says why the change has not succeeded. Also suggests
-    /// remedies if the change is still in effect.
-    pub(crate) async fn explain(&self, session: &Session, deadline: &WaitDeadline) -> String {
-        let mut lines = vec![self.summarize(deadline)];
-        lines.extend(self.describe_causes(session).await);
+    /// Returns the details of a change that has not succeeded: the states of the hosts, with the
+    /// causes of their failures. Also suggests remedies if the change is still in effect.
+    pub(crate) async fn explain(&self, session: &Session, deadline: &WaitDeadline) -> Vec<String> {
+        let mut lines = self.describe_hosts(session).await;
+        if self.progress.is_in_progress() {
+            lines.push(format!("the rollout is {}", deadline.describe()));
+        }
 
-        let suspects = describe_suspects(session, self.suspects()).await;
-        lines.extend(suspects.iter().map(|line| to_line(line)));
+        // The verdict already names the change itself.
+        if self.suspects() != [Suspect::Change { id: self.id }] {
+            let suspects = describe_suspects(session, self.suspects()).await;
+            lines.extend(suspects.iter().map(|line| to_line(line)));
+        }
 
         if self.is_in_effect() {
             lines.extend(self.list_remedies());
@@ -182,7 +184,7 @@ impl FollowedChange {
         }
 
         lines.extend(self.describe_replacement());
-        lines.join("\n")
+        lines
     }
 
     /// Returns whether the change is neither undone nor superseded. Only then does the current
@@ -275,6 +277,10 @@ impl FollowedChange {
             };
         }
 
+        if self.is_undone_by_cluster() && hook.stage == HookStage::Applied {
+            step.detail = step.detail.or(Some("before the undo"));
+        }
+
         if self.is_in_effect()
             && let Some(rollout) = find_rollout(&self.overview, &hook.group)
             && let Some(host) = find_participant(&self.overview, hook)
@@ -304,37 +310,43 @@ impl FollowedChange {
         })
     }
 
-    fn summarize(&self, deadline: &WaitDeadline) -> String {
+    /// Says what has become of a change that has not succeeded, in words that follow "change 14".
+    pub(crate) fn summarize(&self) -> String {
         let faulty = list_hosts_at(&self.progress.hooks, HookStage::is_failure);
+        let names = to_line(&join_names(faulty.iter().copied()));
         let is_halted = self.list_rollouts().any(|rollout| rollout.halt.is_some());
 
         if self.progress.is_in_progress() {
-            format!("the rollout is {}", deadline.describe())
+            "is still in progress".to_owned()
         } else if self.is_superseded() {
-            "the rollout is superseded".to_owned()
-        } else if is_halted && self.is_in_effect() {
-            "the rollout is halted".to_owned()
+            "is superseded".to_owned()
+        } else if self.progress.outcome == Some(ChangeOutcome::Succeeded) {
+            format!("is applied, but a unit has crashed on {names}")
+        } else if self.progress.is_undone() {
+            "failed and was undone".to_owned()
+        } else if is_halted {
+            "failed, and the rollout is halted".to_owned()
         } else if self.is_suspect() {
-            format!("change {} has failed", self.id)
+            "failed".to_owned()
         } else if faulty.is_empty() {
-            format!(
-                "change {} has failed, because no host has applied it",
-                self.id
-            )
+            "failed, because no host has applied it".to_owned()
         } else {
-            let names = to_line(&faulty.join(", "));
-            format!("the rollout is complete except on {names}; the change is not blamed")
+            format!("failed on {names}, but the change is not blamed")
         }
     }
 
-    /// Describes the hooks that have failed. If the wait has timed out, also describes the hooks
-    /// that are delaying the change.
-    async fn describe_causes(&self, session: &Session) -> Vec<String> {
+    /// Lists the states of all hosts. It begins with the hooks that have failed or, if the wait has
+    /// timed out, that are delaying the change, and explains those.
+    async fn describe_hosts(&self, session: &Session) -> Vec<String> {
         let is_cause = |hook: &&HookResult| {
             let is_queued =
                 find_participant(&self.overview, hook).is_some_and(|host| host.waits_for.is_some());
             let is_late = self.progress.is_in_progress() && hook.stage.is_pending() && !is_queued;
-            is_late || matches!(hook.stage, HookStage::Failed | HookStage::Unable)
+            is_late
+                || matches!(
+                    hook.stage,
+                    HookStage::Failed | HookStage::RollingBack | HookStage::Unable
+                )
         };
 
         // By default, show failures of any age, because a hook might have been failing since before
@@ -348,15 +360,26 @@ impl FollowedChange {
                 .map_or(0, |change| change.index);
         }
 
-        let mut lines = Vec::new();
+        let mut others = self.list_final_steps();
+        let mut entries = Vec::new();
         for (position, hook) in self.progress.hooks.iter().filter(is_cause).enumerate() {
-            lines.push(summarize_hook(hook));
+            // The reason for a refused file is too long for the line of its host.
+            let refusal = hook
+                .reason
+                .as_deref()
+                .filter(|text| tells_of_foreign_file(text));
+            let mut notes = Vec::from_iter(refusal.map(to_line));
             if position < DETAILED_FAILURES_MAX {
                 let details = self.detail_cause(session, hook, min_index).await;
-                lines.extend(indent(self.omit_printed(details)));
+                notes.extend(self.omit_printed(details));
             }
+
+            others.retain(|line| *line.group != hook.group || line.host != hook.host);
+            entries.push((self.to_step(hook), notes));
         }
-        lines
+
+        entries.extend(others.into_iter().map(|line| (line, Vec::new())));
+        merge_lines(&self.overview, entries)
     }
 
     /// Removes the lines of a failure that were printed during the wait. A failed rollback or a
@@ -378,16 +401,25 @@ impl FollowedChange {
         hook: &HookResult,
         min_index: u64,
     ) -> Vec<String> {
+        if self.progress.outcome == Some(ChangeOutcome::Succeeded) {
+            let show = format_host_command("show", &hook.host);
+            return vec![to_line(&format!("to find the cause: {show}"))];
+        }
+
         if let Some(halt) = self.find_halt(hook) {
             let has_output = halt.output.is_some() || halt.is_output_withheld;
             let has_lost_service = halt.step.as_deref() == Some(ListedHalt::OBSERVATION);
-            if has_output || has_lost_service {
-                return explain::describe_step(session, &hook.group, halt);
+            if !has_output && !has_lost_service {
+                // The halt record lacks the failed command's output, so fetch the output from the
+                // host's status report. That report can arrive after the halt was recorded.
+                return omit_step(hook, detail_hook(session, hook, halt.index).await);
             }
 
-            // The halt record lacks the failed command's output, so fetch the output from the
-            // host's status report. That report can arrive after the halt was recorded.
-            return detail_hook(session, hook, halt.index).await;
+            if hook.group.to_site().is_some() {
+                return explain::describe_step(session, &hook.group, halt);
+            }
+            let output = explain::describe_output(session, &hook.group, halt);
+            return output.iter().map(|line| to_line(line)).collect();
         }
 
         // Add no details if the hook succeeded but its service is down. The notes that are printed
@@ -397,7 +429,7 @@ impl FollowedChange {
         if is_only_down {
             return Vec::new();
         }
-        detail_hook(session, hook, min_index).await
+        omit_step(hook, detail_hook(session, hook, min_index).await)
     }
 
     /// Describes what currently blocks this change's rollouts, with the commands that unblock them.
@@ -456,4 +488,16 @@ impl FollowedChange {
             Supersession::LaterApplied => format!("change {by} has replaced values of change {id}"),
         })
     }
+}
+
+/// Removes the first of the `details` of a hand-written hook's failure, if that line adds only its time to the reason.
+fn omit_step(hook: &HookResult, mut details: Vec<String>) -> Vec<String> {
+    if let (Some(first), Some(reason)) = (details.first(), &hook.reason)
+        && first.starts_with("at ")
+        && first.ends_with(reason.as_str())
+        && hook.group.to_site().is_none()
+    {
+        details.remove(0);
+    }
+    details
 }

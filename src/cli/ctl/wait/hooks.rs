@@ -9,7 +9,7 @@ use oxetcd_fleet::report::phrases::tells_of_foreign_file;
 use oxetcd_fleet::rollout::advice::format_host_command;
 use oxetcd_fleet::rollout::{Group, HookResult, HookStage, ListedHost, ListedRollout, Overview};
 
-use super::explain::{SilentHosts, advise_diff, describe, hide_output, to_line};
+use super::explain::{SilentHosts, advise_diff, describe, hide_output, indent, to_line};
 use super::failures::describe_failure;
 use crate::Output;
 use crate::frame::session::Session;
@@ -23,6 +23,7 @@ pub(super) const DETAILED_FAILURES_MAX: usize = 3;
 pub(super) const RETIRED: &str = "retired";
 
 /// The status line for one hook on one host, as printed by commands such as `rollout wait`.
+#[derive(Clone, Copy)]
 pub(super) struct HookLine<'a> {
     pub(crate) group: &'a Group,
     pub(crate) host: &'a str,
@@ -34,16 +35,22 @@ pub(super) struct HookLine<'a> {
 impl<'a> HookLine<'a> {
     pub(crate) fn new(hook: &'a HookResult) -> Self {
         let state = match hook.phase {
-            Some(phase) if hook.stage == HookStage::Failed && phase.is_undone() => phase.name(),
             Some(_) if hook.stage == HookStage::Changing && hook.reason.is_some() => "stalled",
+            Some(_) if !hook.stage.is_left_out() => hook.stage.name(hook.phase),
             Some(_) | None => name_stage(hook.stage),
         };
+
+        // A site's apply lists the unchanged hosts in a table of its own.
+        let mut detail = hook.reason.as_deref();
+        if hook.changed == Some(false) && hook.group.to_site().is_none() {
+            detail = Some("no file changed");
+        }
 
         Self {
             group: &hook.group,
             host: &hook.host,
             state,
-            detail: hook.reason.as_deref(),
+            detail,
             is_left_out: hook.stage.is_left_out(),
         }
     }
@@ -77,38 +84,70 @@ impl<'a> HookLine<'a> {
             detail.unwrap_or_default()
         ))
     }
+}
 
-    pub(crate) fn format(&self, overview: &Overview) -> String {
-        format!(
-            "{}{}\n",
-            format_label(overview, self.group),
-            self.describe()
-        )
+/// Formats the states of hosts, each above the lines that explain it. Hosts that differ only in their
+/// names share a line, such as `n1, n3: not changed`.
+pub(super) fn merge_lines<'a>(
+    overview: &Overview,
+    entries: impl IntoIterator<Item = (HookLine<'a>, Vec<String>)>,
+) -> Vec<String> {
+    let mut merged: Vec<(HookLine<'a>, Vec<String>, Vec<&str>)> = Vec::new();
+    for (line, notes) in entries {
+        let same = merged.iter_mut().find(|(other, other_notes, _)| {
+            (other.group, other.state, other.detail) == (line.group, line.state, line.detail)
+                && *other_notes == notes
+        });
+        match same {
+            Some((_, _, hosts)) => hosts.push(line.host),
+            None => merged.push((line, notes, vec![line.host])),
+        }
     }
+
+    let mut lines = Vec::new();
+    for (line, notes, hosts) in merged {
+        let shared = HookLine {
+            host: &hosts.join(", "),
+            ..line
+        };
+        let label = format_label(overview, line.group);
+        lines.push(format!("{label}{}", shared.describe()));
+        lines.extend(indent(notes));
+    }
+    lines
+}
+
+/// Does the same as [`merge_lines`] for states that need no explanation, and returns whole lines.
+pub(super) fn format_lines<'a>(
+    overview: &Overview,
+    lines: impl IntoIterator<Item = HookLine<'a>>,
+) -> String {
+    let merged = merge_lines(overview, lines.into_iter().map(|line| (line, Vec::new())));
+    merged.iter().map(|line| format!("{line}\n")).collect()
 }
 
 pub(super) fn name_stage(stage: HookStage) -> &'static str {
     match stage {
-        HookStage::Waiting => "waiting",
-        HookStage::Changing => "changing",
-        HookStage::Observing => "unhealthy",
-        HookStage::RollingBack => "rolling back",
-        HookStage::Applied => "applied",
-        HookStage::Failed => "failed",
-        HookStage::Halted => "halted",
-        HookStage::Unable => "cannot begin",
         HookStage::Drained => "drained, not waited for",
         HookStage::Silent => "silent, not waited for",
         HookStage::Removed => "removed, not waited for",
-        HookStage::Unchecked => "not checked",
+        HookStage::Waiting
+        | HookStage::Changing
+        | HookStage::Observing
+        | HookStage::RollingBack
+        | HookStage::Applied
+        | HookStage::Failed
+        | HookStage::Halted
+        | HookStage::Unable
+        | HookStage::Unchecked => stage.name(None),
     }
 }
 
 /// Returns a line prefix such as `/config/lb (hook haproxy): `, or an empty string if `group` is
-/// the only rollout in `overview`.
+/// the only rollout in `overview`. A site's service is always named, because others can come and go during a wait.
 pub(super) fn format_label(overview: &Overview, group: &Group) -> String {
     match overview.rollouts.as_slice() {
-        [only] if only.group == *group => String::new(),
+        [only] if only.group == *group && group.to_site().is_none() => String::new(),
         _ => format!("{}: ", describe(group)),
     }
 }
@@ -173,12 +212,7 @@ fn is_unfinished(stage: HookStage) -> bool {
 
 /// Returns a line such as `/config/lb (hook haproxy): failed on lb1: check: exit 1`.
 pub(super) fn summarize_hook(hook: &HookResult) -> String {
-    let state = if hook.stage == HookStage::Silent {
-        "silent"
-    } else {
-        name_stage(hook.stage)
-    };
-
+    let state = hook.stage.name(None);
     let mut line = format!("{}: {state} on {}", describe(&hook.group), hook.host);
     if let Some(reason) = &hook.reason {
         line += &format!(": {}", name_keys_of(&hook.group, reason));

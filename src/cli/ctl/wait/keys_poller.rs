@@ -236,9 +236,6 @@ async fn read_version(session: &Session, scope: &KeyScope) -> Result<KeysVersion
         recursive: scope.recursive,
     }));
     let state = read_state(&session.client, &subjects).await;
-    let [(index, textual), (_, exact)] = state.map_err(|error| Exit::refused(error.to_string()))?;
-    Ok(KeysVersion {
-        index,
-        digests: [textual, exact],
-    })
+    let (index, digests) = state.map_err(|error| Exit::refused(error.to_string()))?;
+    Ok(KeysVersion { index, digests })
 }

@@ -12,7 +12,7 @@ use oxetcd_rollout::verdict::{
 use super::explain::{self, SilentHosts, describe, indent, name_phase, to_line};
 use super::faults::describe_lost_instances;
 use super::follow::explain_lagging;
-use super::hooks::{HookLine, format_label, name_stage, to_wait_json};
+use super::hooks::{HookLine, format_label, format_lines, name_stage, to_wait_json};
 use super::keys_poller::KeysPoller;
 use super::status::list_notes;
 use crate::frame::session::Session;
@@ -86,12 +86,9 @@ impl KeysReport {
             text += &format!("{label}{}\n", self.describe_host(rollout, host));
         }
 
-        for line in self.keys.list_others().map(HookLine::new) {
-            if !line.is_routine_load() {
-                text += &line.format(&self.keys.overview);
-            }
-        }
-        text
+        let others = self.keys.list_others().map(HookLine::new);
+        let others = others.filter(|line| !line.is_routine_load());
+        text + &format_lines(&self.keys.overview, others)
     }
 
     pub(crate) async fn to_json(&self, session: &Session) -> Value {

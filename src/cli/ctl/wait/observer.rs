@@ -201,6 +201,9 @@ impl<'a> Observer<'a> {
             progress.leftovers = present.leftovers;
             progress.lacks_leftovers = present.lacks_leftovers;
             progress.awaits_leftovers = present.awaits_leftovers;
+            progress.hooks = present.hooks;
+            progress.awaits_effects = present.awaits_effects;
+            progress.crashed_on = present.crashed_on;
             self.seen.record_change(id, progress.clone());
         }
     }

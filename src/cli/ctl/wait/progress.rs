@@ -10,11 +10,11 @@ use oxetcd_system::host::stderr;
 
 use super::blockers::{describe_absent_followers, list_waiting_hooks};
 use super::explain::{SilentHosts, describe, name_phase, to_line};
-use super::hooks::{HookLine, format_label, name_stage};
+use super::hooks::{HookLine, format_label, merge_lines, name_stage};
 use crate::Output;
 use crate::frame::session::Session;
 use crate::frame::site_names::name_keys_of;
-use crate::frame::terminal::live::{LiveLines, has_live_lines, print_above, show_waits};
+use crate::frame::terminal::live::{LiveLines, has_live_lines, print_above, show_hosts};
 
 /// The time for which a host must be stuck before a warning advises an override. A host looks stuck
 /// for a moment if it asks for its turn just before the host that it waits for.
@@ -50,25 +50,20 @@ impl WaitProgress {
             by_group.entry(step.group).or_default().push(step);
         }
 
-        // On a terminal, the waits are redrawn in place, so that they do not push the events off the screen.
-        let logs_waits = !has_live_lines();
-        let mut waits = Vec::new();
+        // A log gets a line for each event. A terminal instead gets the present states, redrawn in place.
+        let is_log = !has_live_lines();
         for (group, steps) in &by_group {
-            // Always name a site's service, because other services can come and go during the wait.
-            let label = match group.to_site() {
-                Some(_) => format!("{}: ", describe(group)),
-                None => format_label(overview, group),
-            };
-            for line in self.take_new_steps(steps, logs_waits) {
-                print_progress(session, &format!("{label}{line}"));
+            let lines = self.take_new_steps(steps);
+            if is_log {
+                let label = format_label(overview, group);
+                for line in lines {
+                    print_progress(session, &format!("{label}{line}"));
+                }
             }
-            waits.extend(
-                describe_waits(steps)
-                    .iter()
-                    .map(|line| format!("{label}{line}")),
-            );
         }
-        show_waits(waits);
+        if !is_log {
+            show_states(overview, by_group.values().flatten().copied().collect());
+        }
 
         let mut stuck = BTreeSet::new();
         for rollout in overview
@@ -115,14 +110,15 @@ impl WaitProgress {
     /// Returns a line such as `[1/3] w2: changing` for each host whose state has changed, and records the state as printed.
     /// The hosts that now wait for another reason share a line, because each turn changes the reason for all of them.
     /// All `steps` must belong to the same hook.
-    fn take_new_steps(&mut self, steps: &[HookLine<'_>], logs_waits: bool) -> Vec<String> {
+    fn take_new_steps(&mut self, steps: &[HookLine<'_>]) -> Vec<String> {
         let to_id = |step: &HookLine<'_>| (step.group.clone(), step.host.to_owned());
         let to_printed = |step: &HookLine<'_>| (step.state, step.detail.map(String::from));
         let has_begun = |step: &&HookLine<'_>| !step.is_waiting() || step.detail.is_some();
-        let (old, mut new): (Vec<_>, Vec<_>) = steps.iter().filter(has_begun).partition(|step| {
-            let printed = self.printed.get(&to_id(step));
-            printed.is_some_and(|(state, _)| *state == step.state)
-        });
+        let (old, mut new): (Vec<&HookLine<'_>>, Vec<&HookLine<'_>>) =
+            steps.iter().filter(has_begun).partition(|step| {
+                let printed = self.printed.get(&to_id(step));
+                printed.is_some_and(|(state, _)| *state == step.state)
+            });
 
         // Print the finished hosts first. This keeps the lines in chronological order, because one
         // host's turn ends before the next begins.
@@ -143,7 +139,7 @@ impl WaitProgress {
             if step.is_applied() {
                 finished += 1;
             }
-            if is_shown && (logs_waits || !step.is_waiting()) {
+            if is_shown {
                 lines.push(format!("[{finished}/{total}] {}", step.describe()));
             }
 
@@ -155,7 +151,7 @@ impl WaitProgress {
         let mut changed = Vec::new();
         for step in old {
             let earlier = self.printed.insert(to_id(step), to_printed(step));
-            if logs_waits && earlier != Some(to_printed(step)) {
+            if earlier != Some(to_printed(step)) {
                 changed.push(step);
             }
         }
@@ -164,6 +160,13 @@ impl WaitProgress {
         }
         lines
     }
+}
+
+/// Redraws the states on a terminal. The hosts at work come first, because a small screen cuts the last lines.
+fn show_states(overview: &Overview, mut steps: Vec<HookLine<'_>>) {
+    steps.sort_by_key(|step| (step.is_applied(), step.is_waiting()));
+    let entries = steps.into_iter().map(|step| (step, Vec::new()));
+    show_hosts(merge_lines(overview, entries));
 }
 
 /// Returns a line such as `w3, w4: waiting (w2 has the turn)` for each reason to wait among the `steps` of one hook.
@@ -266,7 +269,7 @@ mod tests {
                 detail,
                 is_left_out: false,
             });
-            progress.take_new_steps(&steps, true)
+            progress.take_new_steps(&steps)
         };
 
         assert_eq!(poll(Some("w1 is the canary")).len(), 2);

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use oxetcd_fleet::rollout::advice::{format_host_command, format_unpause};
-use oxetcd_fleet::rollout::{ListedHost, ListedRollout, Overview};
+use oxetcd_fleet::rollout::{ListedHost, ListedRollout, Overview, Suspect};
 
 use super::blockers::{describe_absent_followers, list_waiting_hooks, list_waiting_reboots};
 use super::explain::{self, SilentHosts, describe, name_phase, to_line};
@@ -106,9 +106,12 @@ async fn format_rollout(
 ) -> String {
     let mut text = format!("{}: {} at once", describe(&rollout.group), rollout.at_once);
     if let Some(halt) = &rollout.halt {
+        let cause = match halt.suspects.as_deref() {
+            Some([Suspect::Change { id }]) => format!("change {id}"),
+            Some(_) | None => "the hook".to_owned(),
+        };
         text += &to_line(&format!(
-            "; halted, since index {} failed on {}: {}",
-            halt.index,
+            "; halted, since {cause} failed on {}: {}",
             halt.host,
             name_keys_of(&rollout.group, &halt.reason)
         ));
@@ -123,10 +126,7 @@ async fn format_rollout(
             .iter()
             .map(|host| format_row(rollout, host, silent)),
     );
-    let table = table::aligned(
-        ["HOST", "STATE", "INDEX", "APPLIED", "TURN", "REASON"],
-        &rows,
-    );
+    let table = table::aligned(["HOST", "STATE", "TURN", "REASON"], &rows);
 
     let mut notes = Vec::new();
     if let Some(change) = &rollout.last_change {
@@ -156,7 +156,7 @@ async fn format_rollout(
     format!("{text}\n{table}{}", join_lines(&notes))
 }
 
-fn format_row(rollout: &ListedRollout, host: &ListedHost, silent: &SilentHosts) -> [String; 6] {
+fn format_row(rollout: &ListedRollout, host: &ListedHost, silent: &SilentHosts) -> [String; 4] {
     let drained = if host.is_drained { " (drained)" } else { "" };
     let silent = if silent.has(&host.name) {
         " (silent)"
@@ -178,8 +178,6 @@ fn format_row(rollout: &ListedRollout, host: &ListedHost, silent: &SilentHosts) 
     [
         to_line(&host.name),
         format!("{}{set_aside}{drained}{silent}", name_phase(rollout, host)),
-        host.index.to_string(),
-        table::or_dash(host.applied_index),
         if host.has_turn { "yes" } else { "-" }.to_owned(),
         to_line(&name_keys_of(&rollout.group, reason.unwrap_or_default())),
     ]

@@ -50,13 +50,20 @@ pub struct NewClient {
     pub ttl: Option<u64>,
 }
 
-/// The certificate of a client and those of the CAs, as PEM.
-#[derive(Serialize, Deserialize)]
+/// The certificate of a client and those of the CAs, as PEM, and the URLs at which the client reaches the members.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub struct Issued {
     /// None if the cluster has only the digest of the key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate: Option<String>,
     pub ca: String,
+    /// The client URLs of the members.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub endpoints: Vec<String>,
+    /// The URLs that the members list for a v3 client on another host.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub v3_endpoints: Vec<String>,
 }
 
 /// The enrolled hosts, and the tokens.

@@ -25,6 +25,8 @@ use oxetcd_system::net::tls::Connector;
 use crate::membership::Administration;
 use crate::replay::replay;
 
+pub use oxetcd_replication::wal::data_dir::has_migration_copy;
+
 const TARGET: ClusterVersion = ClusterVersion::OLDEST_SERVED;
 
 /// Copies the member's data, unless `store` or the `entries` after it have reached the target version.

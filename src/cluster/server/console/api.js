@@ -4,13 +4,17 @@ import { IS_RELAYED, RELAY_PREFIX } from './relay.js';
 
 /** An error of the API, or of the connection to the member. */
 export class ApiError extends Error {
-  constructor(message, { status = 0, code = 0, cause = '' } = {}) {
+  constructor(message, { status = 0, code = 0, cause = '', index = 0 } = {}) {
     super(message);
     this.status = status;
     this.code = code;
     this.detail = cause;
+    this.index = index;
   }
 }
+
+/** Whether a write may have been applied despite this error: the member has not answered, or the cluster has not. */
+export const isInconclusive = (error) => error instanceof ApiError && [0, 500, 502, 503, 504].includes(error.status);
 
 /** Codes of errors that the page handles. */
 export const KEY_NOT_FOUND = 100;
@@ -48,7 +52,8 @@ function keyUrl(key, parameters = {}) {
 
 /** Send a request with the credentials; throws an `ApiError` unless it succeeds. With `isOptional`, a 401 opens no login. */
 export async function send(url, options = {}) {
-  const headers = authorization ? { Authorization: authorization } : {};
+  const headers = { ...options.headers };
+  if (authorization) headers.Authorization = authorization;
   // Keeps the member from asking the browser for its own login dialog.
   headers['X-Requested-With'] = 'XMLHttpRequest';
   let response;
@@ -60,8 +65,8 @@ export async function send(url, options = {}) {
   }
   if (response.ok) return response;
   const body = await response.json().catch(() => ({}));
-  const { message = `HTTP status ${response.status}`, cause, errorCode: code } = body;
-  const error = new ApiError(cause ? `${message} (${cause})` : message, { status: response.status, code, cause });
+  const { message = `HTTP status ${response.status}`, cause, errorCode: code, index } = body;
+  const error = new ApiError(cause ? `${message} (${cause})` : message, { status: response.status, code, cause, index });
   if (response.status === 401 && !options.isOptional) onUnauthorized(error);
   throw error;
 }
@@ -87,11 +92,16 @@ export async function read(key, { recursive = false, hidden = false, signal } = 
   return { node: withDeadlines(node), index: Number(response.headers.get('X-Etcd-Index')) };
 }
 
+/** The fields of a write for the time to live that a user has typed. As with etcdctl, 0 means that the key never expires. */
+export const toTtlFields = (text) => (Number(text) > 0 ? { ttl: text.trim() } : {});
+
 /** Write a key (PUT, or POST for a name in order), or delete it; returns the event. */
 export async function write(method, key, { form, ...parameters }) {
-  const options = { method };
+  // The key makes it safe to repeat the request, which a browser also does by itself after a lost response.
+  const options = { method, headers: { 'Idempotency-Key': crypto.getRandomValues(new Uint32Array(4)).join('-') } };
   if (form) options.body = new URLSearchParams(form);
-  const response = await send(keyUrl(key, parameters), options);
+  const attempt = () => send(keyUrl(key, parameters), options);
+  const response = await attempt().catch((error) => (error.status === 0 ? attempt() : Promise.reject(error)));
   const event = await response.json();
   withDeadlines(event.node);
   return event;

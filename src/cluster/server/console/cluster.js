@@ -17,12 +17,11 @@ const highest = (numbers) => Math.max(...numbers);
 export class Cluster {
   #actions;
   #previous = null;
-  /** When each member that does not answer was first missed. */
-  #missedSince = new Map();
   #members = [];
+  #own = '';
   #plots;
 
-  /** `actions.update(status)` is called with each status, `actions.fail(members)` when this member is silent. */
+  /** `actions.update(status)` is called with each status, `actions.fail(error, own, members)` if there is none. */
   constructor(actions) {
     this.#actions = actions;
     const parent = byId('plots');
@@ -43,24 +42,36 @@ export class Cluster {
 
   /** Read the status once. */
   async update() {
+    let status;
     try {
-      const status = await readStatus(AbortSignal.timeout(INTERVAL * 2));
-      this.#members = status.members;
-      this.#drawMembers(status);
-      this.#drawPlots(status);
-      this.#actions.update(status);
-    } catch {
-      this.#plots.latency.add(null);
-      this.#previous = null;
-      showMessage(byId('quorum'), null);
-      this.#actions.fail(this.#members);
+      status = await readStatus(AbortSignal.timeout(INTERVAL * 2));
+    } catch (error) {
+      // The login dialog is trying a wrong password.
+      if (error.status === 401 && byId('login-dialog').open) return;
+      this.#drawSilence();
+      this.#actions.fail(error, this.#own, this.#members);
+      return;
     }
+    [this.#own, this.#members] = [status.member, status.members];
+    this.#drawMembers(status);
+    this.#drawPlots(status);
+    this.#actions.update(status);
+  }
+
+  /** Drop the states of all members, because only the silent one has told of them. */
+  #drawSilence() {
+    byId('members').replaceChildren(...this.#members.map(({ name, clientURL }) => (
+      createMember({ name, clientURL }, this.#own, name === this.#own ? 'silent' : 'unknown'))));
+    setText(byId('position'), '');
+    showMessage(byId('quorum'), null);
+    this.#plots.latency.add(null);
+    this.#previous = null;
   }
 
   #drawMembers({ members, member: own }) {
     const known = members.filter(({ status }) => status);
     const last = Math.max(...known.map(({ status }) => status.raftIndex));
-    byId('members').replaceChildren(...members.map((member) => this.#createMember(member, own, last)));
+    byId('members').replaceChildren(...members.map((member) => createMember(member, own, member.status?.state ?? 'silent', last)));
     const status = members.find(({ name }) => name === own)?.status;
     if (status) {
       const leader = status.leader ? '' : 'No leader. ';
@@ -69,27 +80,6 @@ export class Cluster {
       showMessage(byId('quorum'), status.leader ? null : `No quorum: ${own} has no leader, and reaches ${known.length} of `
         + `${members.length} members. Writes fail, and the keys shown may be out of date.`);
     }
-  }
-
-  #createMember({ name, clientURL, roundTrip, status, error }, own, last) {
-    if (status) this.#missedSince.delete(name);
-    else if (!this.#missedSince.has(name)) this.#missedSince.set(name, Date.now());
-    const state = status ? status.state : 'silent';
-    const silence = Math.round((Date.now() - this.#missedSince.get(name)) / 1000);
-    const facts = status
-      ? [describeLag(status, last), roundTrip === undefined ? '' : `${formatNumber(roundTrip)} ms`]
-      : [`no answer for ${formatSeconds(silence)}`];
-    const url = name === own ? null : consoleUrl(clientURL);
-    const who = url ? element('a', { href: url, rel: 'noreferrer' }, labelHost(name)) : labelHost(name);
-    return element(
-      'li',
-      { 'data-state': state, title: error ?? `${name}, version ${status.version}, up ${formatSeconds(status.uptime)}` },
-      element('span', { class: 'who' }, who),
-      element('span', { class: 'role' }, status ? (status.votes ? status.state : 'learner') : ''),
-      ...facts.map((fact) => element('span', { class: 'fact' }, fact)),
-      element('span', { class: 'address' }, clientURL),
-      element('span', { class: 'error' }, error),
-    );
   }
 
   #drawPlots(status) {
@@ -102,6 +92,24 @@ export class Cluster {
     this.#plots.writes.add((status.writes - previous.writes) / seconds);
     this.#plots.reads.add((status.reads - previous.reads) / seconds);
   }
+}
+
+/** Create the entry of a member; `last` is the highest Raft index of all. */
+function createMember({ name, clientURL, roundTrip, status, error }, own, state, last) {
+  const facts = status
+    ? [describeLag(status, last), roundTrip === undefined ? '' : `${formatNumber(roundTrip)} ms`]
+    : [state === 'silent' ? 'no answer' : 'unknown'];
+  const url = name === own ? null : consoleUrl(clientURL);
+  const who = url ? element('a', { href: url, rel: 'noreferrer' }, labelHost(name)) : labelHost(name);
+  return element(
+    'li',
+    { 'data-state': state, title: status ? `${name}, version ${status.version}, up ${formatSeconds(status.uptime)}` : error },
+    element('span', { class: 'who' }, who),
+    element('span', { class: 'role' }, status ? (status.votes ? status.state : 'learner') : ''),
+    ...facts.map((fact) => element('span', { class: 'fact' }, fact)),
+    element('span', { class: 'address' }, clientURL),
+    element('span', { class: 'error' }, error),
+  );
 }
 
 function describeLag(status, last) {

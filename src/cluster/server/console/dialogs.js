@@ -1,12 +1,12 @@
 // Dialogs: create a key, delete a key or a directory, log in.
 
 import {
-  COMPARE_FAILED, KEY_NOT_FOUND, read, setCredentials, write,
+  COMPARE_FAILED, KEY_NOT_FOUND, read, setCredentials, toTtlFields, write,
 } from './api.js';
 import {
-  byId, formatPlural, setText, showMessage,
+  byId, formatPlural, setText, showMessage, submitOnce,
 } from './dom.js';
-import { join, parentOf, toHash } from './paths.js';
+import { join, parentOf, staysBelow, toHash } from './paths.js';
 
 /**
  * Open a dialog. `submit` is called for its first button; the dialog closes unless that throws, whose message is then
@@ -19,8 +19,7 @@ export function ask(name, submit) {
   showMessage(error, null);
   return new Promise((resolve) => {
     let isDone = false;
-    form.onsubmit = async (event) => {
-      event.preventDefault();
+    form.onsubmit = submitOnce(async () => {
       try {
         await submit();
         isDone = true;
@@ -28,7 +27,7 @@ export function ask(name, submit) {
       } catch (failure) {
         showMessage(error, failure.message);
       }
-    };
+    });
     dialog.querySelector('[data-close]').onclick = () => dialog.close();
     dialog.onclose = () => resolve(isDone);
     dialog.showModal();
@@ -47,8 +46,9 @@ export async function createKey(directory) {
   showFields();
   setText(byId('create-directory'), directory);
   await ask('create', async () => {
-    const form = isDirectory.checked ? { dir: 'true' } : { value: value.value };
-    if (ttl.value.trim() !== '') form.ttl = ttl.value.trim();
+    if (name.value !== '' && !staysBelow(name.value)) throw new Error('No part of a name may be empty, "." or "..".');
+
+    const form = { ...(isDirectory.checked ? { dir: 'true' } : { value: value.value }), ...toTtlFields(ttl.value) };
     // Without a name the cluster chooses one.
     const event = name.value === ''
       ? await write('POST', directory, { form })
@@ -106,7 +106,7 @@ export async function logIn(reason, check) {
       await check();
     } catch (error) {
       setCredentials(null);
-      throw error;
+      throw error.status === 401 ? new Error('The user or the password is wrong.') : error;
     }
   });
 }

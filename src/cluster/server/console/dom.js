@@ -29,12 +29,27 @@ export function showMessage(target, message) {
   target.hidden = !message;
 }
 
+/** Put a text between links. */
+export const separate = (links, between) => links.flatMap((link, index) => (index > 0 ? [between, link] : [link]));
+
+/** Return a listener for a form that calls `submit`, unless the previous call is still running, as after a double click. */
+export function submitOnce(submit) {
+  let isRunning = false;
+  return async (event) => {
+    event.preventDefault();
+    if (isRunning) return;
+    isRunning = true;
+    try {
+      await submit();
+    } finally {
+      isRunning = false;
+    }
+  };
+}
+
 /** Call `save` when a form is submitted, which Ctrl+Enter does too. */
 export function whenSubmitted(form, save) {
-  form.addEventListener('submit', (event) => {
-    event.preventDefault();
-    save();
-  });
+  form.addEventListener('submit', submitOnce(save));
   form.addEventListener('keydown', (event) => {
     if (event.key === 'Enter' && (event.ctrlKey || event.metaKey)) form.requestSubmit();
   });

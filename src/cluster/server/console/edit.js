@@ -3,7 +3,9 @@
 // A change is only written if the key is still as it was when the form was opened. If it is not, the form shows what
 // changed meanwhile, and the user decides.
 
-import { COMPARE_FAILED, KEY_NOT_FOUND, read, write } from './api.js';
+import {
+  COMPARE_FAILED, KEY_NOT_FOUND, isInconclusive, read, toTtlFields, write,
+} from './api.js';
 import { byId, element, setText, showMessage, whenSubmitted } from './dom.js';
 import { parseJson, showDifference } from './value.js';
 
@@ -18,6 +20,8 @@ export class Editor {
   #seenValue = '';
   #wasJson = false;
   #ttlIsOwn = false;
+  /** The fields of the last write that may have been applied. */
+  #sent = null;
 
   /** `actions.saved(event)` is called after a change, `actions.closed()` when the form is to be hidden. */
   constructor(actions) {
@@ -34,6 +38,8 @@ export class Editor {
     this.#see(node);
     this.#wasJson = parseJson(node.value) !== undefined;
     this.#ttlIsOwn = false;
+    this.#sent = null;
+    byId('edit').classList.remove('edited');
     byId('edit-value').value = node.value;
     byId('edit-ttl').value = '';
     showMessage(byId('edit-error'), describeLoss(node.value, byId('edit-value').value));
@@ -52,10 +58,16 @@ export class Editor {
   /** Show what changed since the user has seen the key; `node` is null if it does not exist any more. */
   compare(node) {
     if ((node?.modifiedIndex ?? 0) === this.#seenIndex) return;
+    if (this.#isOwnWrite(node)) {
+      this.#actions.closed();
+      return;
+    }
+
     const use = (text, action) => element('button', { type: 'button', class: 'quiet', click: action }, text);
     const keep = () => {
       this.#see(node);
       byId('conflict').hidden = true;
+      byId('edit').requestSubmit();
     };
     const parts = node === null
       ? [
@@ -73,6 +85,13 @@ export class Editor {
     byId('conflict').hidden = false;
   }
 
+  /** Whether a node is the result of this form's write, whose response is late or lost. */
+  #isOwnWrite(node) {
+    const sent = this.#sent;
+    if (!node || !sent || sent.value !== byId('edit-value').value) return false;
+    return node.value === sent.value && (node.ttl === undefined) === (sent.ttl === undefined);
+  }
+
   #see(node) {
     this.#seenIndex = node?.modifiedIndex ?? 0;
     this.#seenValue = node?.value;
@@ -84,24 +103,25 @@ export class Editor {
   }
 
   async #save() {
-    const form = { value: byId('edit-value').value };
-    const ttl = byId('edit-ttl').value.trim();
-    if (ttl !== '') form.ttl = ttl;
+    const form = { value: byId('edit-value').value, ...toTtlFields(byId('edit-ttl').value) };
     const condition = this.#seenIndex > 0 ? { prevIndex: this.#seenIndex } : { prevExist: 'false' };
     const error = byId('edit-error');
     showMessage(error, null);
+    this.#sent = form;
     try {
       const event = await write('PUT', this.#key, { form, ...condition });
-      this.#actions.closed();
       this.#actions.saved(event);
     } catch (failure) {
       if (failure.code === COMPARE_FAILED || failure.code === KEY_NOT_FOUND) await this.#readAgain();
+      else if (isInconclusive(failure)) showMessage(error, `It is not yet known whether the key was saved: ${failure.message}`);
       else showMessage(error, `The key was not saved: ${failure.message}`);
     }
   }
 
   async #readAgain() {
-    const found = await read(this.#key).catch((error) => (error.code === KEY_NOT_FOUND ? { node: null } : null));
+    const key = this.#key;
+    const found = await read(key).catch((error) => (error.code === KEY_NOT_FOUND ? { node: null } : null));
+    if (key !== this.#key) return;
     if (found) this.compare(found.node);
     else showMessage(byId('edit-error'), 'The key was changed meanwhile, and cannot be read. Save again.');
   }

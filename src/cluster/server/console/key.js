@@ -22,7 +22,12 @@ export class KeyPanel {
   #recorded = new RecordedChanges('v2');
   #secret = new SecretSwitch(byId('key'));
   #editor = new Editor({
-    saved: (event) => this.#update(event.node),
+    saved: (event) => {
+      // The user may have opened another key during the request.
+      if (event.node.key !== this.#key) return;
+      this.#showForm(false);
+      if (event.node.modifiedIndex > (this.#node?.modifiedIndex ?? 0)) this.#update(event.node);
+    },
     closed: () => this.#showForm(false),
   });
 
@@ -55,6 +60,10 @@ export class KeyPanel {
   /** Show a key; a directory is opened in the listing instead. */
   async open(key) {
     if (key === this.#key) return;
+
+    // Hide the previous key at once, but keep its column.
+    byId('key').hidden = true;
+    this.#node = null;
     this.#key = key;
     this.#secret.reset();
     this.#recorded.reset(fromText(key));
@@ -84,17 +93,15 @@ export class KeyPanel {
   async reload() {
     const key = this.#key;
     if (!key) return;
-    const found = await read(key).catch((error) => (error.code === KEY_NOT_FOUND ? { node: null } : null));
+    const found = await read(key).catch((error) => {
+      if (error.code === KEY_NOT_FOUND) return { node: null };
+      if (error.status === 401 && key === this.#key) this.close();
+      throw error;
+    });
     await readSecretMarks();
-    if (!found || key !== this.#key || found.node?.modifiedIndex === this.#node?.modifiedIndex) return;
+    if (key !== this.#key || found.node?.modifiedIndex === this.#node?.modifiedIndex) return;
     this.#update(found.node);
     this.#history.load(key, found.node?.modifiedIndex);
-  }
-
-  /** Reads the recorded changes again: another user may see other messages. */
-  reloadRecorded() {
-    this.#recorded.reset(fromText(this.#key ?? ''));
-    this.#recorded.load();
   }
 
   /** Show no key. */
@@ -102,6 +109,7 @@ export class KeyPanel {
     this.#key = null;
     this.#recorded.reset('');
     this.#node = null;
+    this.#showForm(false);
     byId('key').hidden = true;
     delete document.body.dataset.key;
   }
@@ -119,8 +127,10 @@ export class KeyPanel {
     }
   }
 
-  /** Draw the remaining time again. */
+  /** Draw the remaining time again, and mask a key that has become secret. */
   tick() {
+    if (!this.#key) return;
+    this.#secret.update(isSecret('v2', this.#key));
     if (!this.#node) return;
     const ttl = byId('key-ttl');
     if (ttl) setText(ttl, remaining(this.#node));

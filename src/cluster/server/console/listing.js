@@ -1,11 +1,11 @@
 // The keys of a directory, or those below it that match a search.
 
-import { isRemoval, read } from './api.js';
+import { KEY_NOT_FOUND, isRemoval, read } from './api.js';
 import {
   byId, element, formatPlural, formatSeconds, setText,
 } from './dom.js';
 import {
-  fromHash, isBelow, isHidden, join, nameOf, parentOf, relativeTo, toHash,
+  isBelow, isHidden, join, nameOf, parentOf, relativeTo, toHash,
 } from './paths.js';
 import { Rows } from './rows.js';
 import { MASK, isSecret, readSecretMarks } from './secrets.js';
@@ -21,6 +21,9 @@ export class Listing {
   #rows;
   #directory = null;
   #nodes = new Map();
+  /** Whether the nodes are those of the directory, and whether that exists. */
+  #isRead = false;
+  #exists = false;
   #index = 0;
   #recursive = false;
   #search = '';
@@ -41,6 +44,16 @@ export class Listing {
     return this.#directory;
   }
 
+  /** The index of the tree when the directory was read; null if it has not been read. */
+  get index() {
+    return this.#isRead ? this.#index : null;
+  }
+
+  /** Whether the directory is known to exist. */
+  get exists() {
+    return this.#exists;
+  }
+
   /** Whether the live stream does not include all that is shown. */
   get needsPolling() {
     return byId('hidden').checked || isHidden(this.#directory ?? '');
@@ -57,16 +70,27 @@ export class Listing {
     if (directory !== previous) {
       this.#search = '';
       byId('search').value = '';
-      await this.#load(directory);
+      this.#directory = directory;
+      this.forget();
     }
+    if (!this.#isRead) await this.#load();
+
     // Back in the directory above, the one that was left is selected.
     if (selected) this.#rows.select(selected);
     else if (directory !== previous) this.#rows.select(previous);
   }
 
+  /** Empty the list, until the directory is read again. */
+  forget() {
+    this.#loading?.abort();
+    this.#nodes.clear();
+    [this.#isRead, this.#exists] = [false, false];
+    this.#update();
+  }
+
   /** Read the directory again; returns the index of the tree. */
   async reload() {
-    await this.#load(this.#directory ?? fromHash(window.location.hash).directory);
+    await this.#load();
     return this.#index;
   }
 
@@ -74,7 +98,7 @@ export class Listing {
   async search(text) {
     const wasRecursive = this.#recursive;
     this.#search = text.toLowerCase();
-    if ((text !== '') !== wasRecursive) await this.#load(this.#directory);
+    if ((text !== '') !== wasRecursive) await this.#load();
     else this.#update();
   }
 
@@ -84,6 +108,8 @@ export class Listing {
       this.#waiting.push(...events);
       return;
     }
+    if (!this.#isRead) return;
+
     const marked = performance.now() + MARKED;
     let changed = false;
     for (const event of events.filter(({ node }) => node.modifiedIndex > this.#index)) {
@@ -99,7 +125,8 @@ export class Listing {
     this.#rows.redraw();
   }
 
-  async #load(directory) {
+  async #load() {
+    const directory = this.#directory;
     this.#loading?.abort();
     const loading = new AbortController();
     this.#loading = loading;
@@ -107,14 +134,18 @@ export class Listing {
     const options = { recursive, hidden: byId('hidden').checked, signal: loading.signal };
     try {
       // With the trailing slash, the right to read `/dir/*` is enough.
-      const { node, index } = await read(join(directory, ''), options);
-      if (!node.dir) throw new Error(`${directory} is not a directory.`);
+      const { node, index } = await read(join(directory, ''), options).catch((error) => {
+        if (error.code === KEY_NOT_FOUND) return { node: null, index: error.index };
+        if (error.status === 401 && !loading.signal.aborted) this.forget();
+        throw error;
+      });
+      if (node && !node.dir) throw new Error(`${directory} is not a directory.`);
       await readSecretMarks();
       loading.signal.throwIfAborted();
-      this.#directory = directory;
+      [this.#isRead, this.#exists] = [true, node !== null];
       this.#index = index;
       this.#recursive = recursive;
-      this.#nodes = new Map(flatten(node.nodes ?? []).map((one) => [one.key, one]));
+      this.#nodes = new Map(flatten(node?.nodes ?? []).map((one) => [one.key, one]));
     } finally {
       if (this.#loading === loading) this.#loading = null;
     }
@@ -128,7 +159,9 @@ export class Listing {
       // The directory itself, or one above it, was removed or replaced.
       const gone = isRemoval(event) && (this.#directory === node.key || isBelow(this.#directory, node.key));
       if (gone) this.#nodes.clear();
-      return gone;
+      const existed = this.#exists;
+      this.#exists = !gone && (existed || (node.key === this.#directory && Boolean(node.dir)));
+      return this.#exists !== existed;
     }
     if (isRemoval(event)) {
       if (event.prevNode?.dir || node.dir) {
@@ -136,6 +169,8 @@ export class Listing {
       }
       return this.#nodes.delete(node.key);
     }
+    this.#exists = true;
+
     // Directories between the one shown and the key may be new.
     let changed = false;
     for (let above = parentOf(node.key); above !== this.#directory; above = parentOf(above)) {
@@ -159,12 +194,14 @@ export class Listing {
     const parts = [];
     if (directories > 0) parts.push(formatPlural(directories, 'directory', 'directories'));
     if (keys > 0 || directories === 0) parts.push(formatPlural(keys, 'key'));
-    setText(byId('count'), parts.join(', ') + (this.#search ? ' found' : ''));
+    let count = parts.join(', ') + (this.#search ? ' found' : '');
+    if (!this.#exists) count = this.#isRead ? 'This directory does not exist.' : '';
+    setText(byId('count'), count);
   }
 
   #matches(node) {
     if (!this.#search) return true;
-    const path = relativeTo(node.key, this.#directory);
+    const path = this.#search.startsWith('/') ? node.key : relativeTo(node.key, this.#directory);
     return path.toLowerCase().includes(this.#search) || toShownValue(node).toLowerCase().includes(this.#search);
   }
 

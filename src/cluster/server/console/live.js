@@ -45,6 +45,8 @@ export class LiveChanges {
         }, HIDDEN_MAX);
       } else this.#isPaused = false;
     });
+    // A page in the back/forward cache runs no timer, and would keep its connection.
+    window.addEventListener('pagehide', () => this.#connection?.abort());
   }
 
   /** Follow the changes after `index`; never returns. */
@@ -61,6 +63,12 @@ export class LiveChanges {
   /** Open the stream again, with the credentials as they are now. */
   reconnect() {
     this.#isWhole = true;
+    this.#connection?.abort();
+  }
+
+  /** Continue after `index`, if the tree has gone back to it. */
+  rewind(index) {
+    this.#next = index + 1;
     this.#connection?.abort();
   }
 

@@ -1,21 +1,25 @@
 // The page: connects its parts, follows its URL, and listens to the keyboard.
 
 import {
-  hasCredentials, readStatus, setCredentials, whenUnauthorized,
+  hasCredentials, readStatus, whenUnauthorized,
 } from './api.js';
 import { addChanges } from './changes.js';
-import { Cluster, consoleUrl } from './cluster.js';
+import { Cluster } from './cluster.js';
+import { showAnswer, showConnection, showSilence } from './connection.js';
 import {
   createKey, deleteDirectory, deleteKey, logIn,
 } from './dialogs.js';
-import { byId, element, setText } from './dom.js';
+import { byId, element, separate, setText } from './dom.js';
+import { whenNavigated } from './drafts.js';
 import { readServices } from './hosts/api.js';
 import { HostsView, isHosts } from './hosts/view.js';
 import { KeyPanel } from './key.js';
 import { Listing } from './listing.js';
 import { LiveChanges } from './live.js';
-import { fromHash, join, toHash } from './paths.js';
+import { fromHash, isHidden, join, toHash } from './paths.js';
+import { followProblems, updateProblems } from './problems.js';
 import { IS_RELAYED } from './relay.js';
+import { readSecretMarks } from './secrets.js';
 import { V3View } from './v3/view.js';
 
 const listing = new Listing();
@@ -24,22 +28,18 @@ let canEdit = false;
 let lastIndex = null;
 /** Patterns of the keys that the user may read. */
 let mayRead = [];
-/** Whether the page has asked for a password. */
-let hasAsked = false;
+/** Whether the page has asked for a password, or the user has just logged out. */
+let hasAsked = window.history.state === 'logged out';
 /** Whether the user may list the directory that the URL names. */
 let isListed = false;
 let lastStatus = null;
-/** The directory of the breadcrumbs. The listing has it only once it is read. */
-let shownDirectory = '/';
+/** Whether the last attempt to read the directory or the key has failed, so that the next status repeats it. */
+let hasReadFailed = false;
 
 /** How long the first page waits to learn whether there are services, in milliseconds. */
 const FIRST_PAGE_WAIT = 1000;
 
 const SECTIONS = ['services', 'changes', 'keys', 'hosts'];
-
-const STATES = {
-  live: 'Live', interrupted: 'Reconnecting', denied: 'No access',
-};
 
 /** Whether the URL names a place in the v3 keyspace. */
 const isV3 = () => window.location.hash.startsWith('#v3/');
@@ -53,9 +53,9 @@ function findSection() {
   return SECTIONS.find((section) => window.location.hash.startsWith(`#${section}`)) ?? 'hosts';
 }
 
-const hosts = new HostsView((state) => showConnection(state, STATES[state]));
+const hosts = new HostsView(showConnection);
 
-const v3 = new V3View({ connection: (state) => showConnection(state, STATES[state]), denied: askOnce });
+const v3 = new V3View({ connection: showConnection, denied: askOnce });
 
 const live = new LiveChanges({
   receive: (events) => {
@@ -64,60 +64,69 @@ const live = new LiveChanges({
     addChanges(events);
   },
   restart: async () => {
-    const index = await listing.reload();
+    const index = isListed ? await listing.reload() : lastIndex;
     await panel.reload();
     return index;
   },
   directory: () => (isListed ? join(listing.directory, '') : panel.key ?? '/'),
-  show: (state) => showConnection(state, STATES[state]),
+  show: showConnection,
 });
 
 const cluster = new Cluster({
   update: (status) => {
+    const own = status.members.find(({ name }) => name === status.member)?.status;
+    showAnswer(own?.leader !== '');
     setText(byId('member'), status.member);
     const other = { services: 'Services', changes: 'Changes', keys: 'v3', hosts: 'Hosts' }[findSection()];
     document.title = `${isV2() ? listing.directory ?? '' : other} on ${status.member}, oxetcd`;
+
     allowEditing(status.edit);
     lastStatus = status;
     showAccount(status);
     v3.update(status.v3);
     mayRead = status.mayRead;
-    if (byId('notice').dataset.about === 'member') showNotice(null);
-    const index = status.members.find(({ name }) => name === status.member)?.status?.etcdIndex ?? 0;
-    if (lastIndex === null) live.follow(index);
-    else if (isV2() && listing.needsPolling && index !== lastIndex) {
-      listing.reload().catch(() => {});
-      panel.reload();
-    }
-    lastIndex = index;
+
+    // A key can become secret without a change of its value.
+    readSecretMarks();
+    followIndex(own?.etcdIndex ?? 0);
   },
-  fail: (members) => {
-    const own = byId('member').textContent;
-    showConnection('interrupted', 'No answer');
-    if (IS_RELAYED) {
-      showNotice('member', '"etcdctl console" has ended, or reaches no member.');
-      return;
-    }
-    const others = members.filter(({ name, status, clientURL }) => status && name !== own && consoleUrl(clientURL));
-    const links = others.map(({ name, clientURL }) => element('a', { href: consoleUrl(clientURL) }, name));
-    const advice = links.length > 0 ? [' Open the console of ', ...separate(links, ' or '), '.'] : [];
-    showNotice('member', `${own || 'The member'} does not answer.`, ...advice);
+  fail: (error, own, members) => {
+    // The user was removed, or has another password.
+    if (error.status === 401 && hasCredentials()) logOut();
+    else showSilence(own, members);
   },
 });
 
-/** Put a text between links. */
-const separate = (links, between) => links.flatMap((link, index) => (index > 0 ? [between, link] : [link]));
+/** Keep the v2 view current where its stream does not, given the member's latest index. */
+function followIndex(index) {
+  const previous = lastIndex;
+  lastIndex = index;
+  if (previous === null) live.follow(Math.min(index, listing.index ?? index));
 
-function showConnection(state, text) {
-  byId('connection').dataset.state = state;
-  setText(byId('connection'), text);
+  // The member has lost its data, or has joined another cluster.
+  const hasGoneBack = previous !== null && index < previous;
+  if (hasGoneBack) live.rewind(index);
+  if (!isV2()) return;
+
+  const showsHiddenKeys = listing.needsPolling || isHidden(panel.key ?? '');
+  if (hasReadFailed) {
+    route().then(reloadKeys);
+  } else if (hasGoneBack || (showsHiddenKeys && previous !== null && index !== previous)) {
+    reloadKeys();
+  }
 }
 
-/** Show a notice above the keys, or hide it. */
-function showNotice(about, ...parts) {
+/** Read the directory and the key again. */
+async function reloadKeys() {
+  if (!isV2()) return;
+  const results = await Promise.allSettled([isListed && listing.reload(), panel.reload()]);
+  if (results.some(({ reason }) => reason && reason.name !== 'AbortError')) hasReadFailed = true;
+}
+
+/** Show a notice above the keys; without one, hide it. */
+function showNotice(...parts) {
   const notice = byId('notice');
-  notice.hidden = about === null;
-  notice.dataset.about = about ?? '';
+  notice.hidden = parts.length === 0;
   notice.replaceChildren(...parts);
 }
 
@@ -125,7 +134,7 @@ function allowEditing(isAllowed) {
   canEdit = isAllowed;
   panel.canEdit = isAllowed;
   byId('create').hidden = !isAllowed;
-  byId('remove-directory').hidden = !isAllowed || listing.directory === '/';
+  byId('remove-directory').hidden = !isAllowed || !listing.exists || listing.directory === '/';
 }
 
 /** Show who uses the page, and whether it can change keys. */
@@ -152,6 +161,7 @@ async function route() {
   }
   if (!isV2()) {
     if (panel.key) panel.close();
+    listing.forget();
     if (isV3()) v3.show(window.location.hash);
     else hosts.show();
     return;
@@ -162,28 +172,30 @@ async function route() {
   const directory = key && listing.hasFound(key) ? listing.directory : named.directory;
   if (!key) panel.close();
   drawBreadcrumbs(directory);
+  hasReadFailed = false;
   try {
-    isListed = await listing.show(directory, key).then(() => true, (error) => {
+    const listed = listing.show(directory, key).then(() => true, (error) => {
       // A user may have the right to read a key, and none for its directory.
       if (key && error.status === 401) return false;
       throw error;
     });
+    [isListed] = await Promise.all([listed, key && panel.open(key)]);
     if (!isV2()) return;
-    byId('remove-directory').hidden = !canEdit || !isListed || directory === '/';
-    if (key) await panel.open(key);
+    allowEditing(canEdit);
     live.move();
-    if (byId('notice').dataset.about === 'directory') showNotice(null);
+    showNotice();
   } catch (error) {
     if (error.name === 'AbortError') return;
     if (error.status !== 401) {
-      showNotice('directory', `${key ?? directory} cannot be read: ${error.message}.`);
+      showNotice(`${key ?? directory} cannot be read: ${error.message.replace(/\.?$/, '.')}`);
+      hasReadFailed = true;
       return;
     }
     await cluster.update();
     if (!isV2()) return;
     const start = mayRead.length === 1 ? hashOfPattern(mayRead[0]) : '#/';
     if (!key && directory === '/' && start !== '#/') window.location.replace(start);
-    else showNotice('directory', `You have no access to ${key ?? directory}.`, ...suggestKeys());
+    else showNotice(`You have no access to ${key ?? directory}.`, ...suggestKeys());
   }
 }
 
@@ -191,6 +203,7 @@ async function route() {
 function showKeyspace() {
   const keyspace = isV3() ? 'v3' : 'v2';
   document.body.dataset.keyspace = isHosts() ? 'none' : keyspace;
+  document.body.dataset.section = findSection();
   showView(document.body.dataset.view);
   for (const section of SECTIONS) byId(`to-${section}`).setAttribute('aria-current', section === findSection());
   const tools = document.querySelector(isV3() ? '#v3-main .tools' : '.v2 .tools');
@@ -213,7 +226,6 @@ function suggestKeys() {
 }
 
 function drawBreadcrumbs(directory) {
-  shownDirectory = directory;
   const names = directory.split('/').filter((name) => name !== '');
   const links = [element('a', { href: '#/', title: 'The root of the tree' }, '/')];
   let path = '/';
@@ -248,7 +260,7 @@ function chooseView(view) {
 
 const shortcuts = {
   '/': () => byId('search').focus(),
-  n: () => canEdit && createKey(shownDirectory),
+  n: () => canEdit && createKey(listing.directory),
   e: () => panel.edit(),
   Delete: () => canEdit && panel.node && deleteKey(panel.node),
   Escape: closeKey,
@@ -268,31 +280,33 @@ function press(event) {
 }
 
 function listen() {
-  window.addEventListener('hashchange', route);
+  whenNavigated(route);
   document.addEventListener('keydown', press);
   document.querySelectorAll('[data-show]').forEach((button) => {
     button.addEventListener('click', () => chooseView(button.dataset.show));
   });
   document.querySelector('.feed').addEventListener('click', (event) => event.target.closest('a') && showView('keys'));
-  byId('create').addEventListener('click', () => createKey(shownDirectory));
-  byId('remove-directory').addEventListener('click', () => deleteDirectory(shownDirectory));
+  byId('create').addEventListener('click', () => createKey(listing.directory));
+  byId('remove-directory').addEventListener('click', () => deleteDirectory(listing.directory));
   byId('key-delete').addEventListener('click', () => deleteKey(panel.node));
   byId('key-close').addEventListener('click', closeKey);
-  const fail = (error) => error.name !== 'AbortError' && showNotice('directory', error.message);
+  const fail = (error) => error.name !== 'AbortError' && showNotice(error.message);
   byId('hidden').addEventListener('change', () => listing.reload().catch(fail));
   let typing;
   byId('search').addEventListener('input', () => {
     clearTimeout(typing);
     typing = setTimeout(() => listing.search(byId('search').value).catch(fail), 150);
   });
-  byId('account').addEventListener('click', () => {
-    if (!hasCredentials()) {
-      askForUser('');
-      return;
-    }
-    setCredentials(null);
-    readAgain();
+  byId('search').addEventListener('keydown', ({ key, target }) => {
+    if (key === 'Enter' && target.value.startsWith('/')) window.location.hash = toHash(target.value, false);
   });
+  byId('account').addEventListener('click', () => (hasCredentials() ? logOut() : askForUser('')));
+}
+
+/** Load the page again, which drops the password and all that was read with it. */
+function logOut() {
+  window.history.replaceState('logged out', '');
+  window.location.reload();
 }
 
 /** Ask for a user and a password. */
@@ -300,36 +314,40 @@ async function askForUser(reason) {
   if (!document.querySelector('dialog[open]') && await logIn(reason, readStatus)) await readAgain();
 }
 
-/** Ask for them, unless the page has done so before. */
+/** Ask a guest for them, unless the page has done so before. A user must log out first, so that no data outlasts its reader. */
 function askOnce(reason) {
-  if (!hasAsked && !IS_RELAYED) askForUser(reason);
+  if (!hasAsked && !hasCredentials() && !IS_RELAYED) askForUser(reason);
   hasAsked = true;
 }
 
-/** Read everything again, with the rights of the user as of now. */
+/** Read everything again, with the rights of the user who has just logged in. */
 async function readAgain() {
   live.reconnect();
-  panel.reloadRecorded();
+  panel.close();
+  listing.forget();
   v3.forget();
   hosts.hide();
   await cluster.update();
-  if (isV2() || listing.directory) await listing.reload().catch(() => {});
   await chooseFirstPage();
   await route();
 }
 
-/** Opens the services if the URL names no place, and the user can see a service. */
+/** Reads the problems, and opens the services if the URL names no place and the user can see a service or a problem. */
 async function chooseFirstPage() {
+  const openServices = (count) => {
+    if (count > 0 && !window.location.hash) window.location.replace('#services');
+  };
+  const problems = updateProblems().then(openServices);
   if (window.location.hash) return;
-  const choice = readServices().then(({ services }) => {
-    if (services.length > 0 && !window.location.hash) window.location.replace('#services');
-  }, () => {});
+
+  const services = readServices().then((view) => openServices(view.services.length + view.findings.length), () => {});
 
   // A cluster without a leader responds late, and its members must be shown meanwhile.
-  await Promise.race([choice, new Promise((resume) => { setTimeout(resume, FIRST_PAGE_WAIT); })]);
+  await Promise.race([Promise.all([problems, services]), new Promise((resume) => { setTimeout(resume, FIRST_PAGE_WAIT); })]);
 }
 
 async function start() {
+  window.history.replaceState(null, '');
   listen();
   whenUnauthorized((error) => askOnce(error.message));
   setInterval(() => {
@@ -340,6 +358,7 @@ async function start() {
   await chooseFirstPage();
   route();
   cluster.follow();
+  followProblems();
   byId(isV3() ? 'v3-rows' : 'rows').focus({ preventScroll: true });
 }
 

@@ -1,5 +1,5 @@
 // @ts-check
-// The outcome of a change, and the suspects of a failure, as text.
+// The outcome of a change, the state of each host, and the suspects of a failure, as text.
 
 /**
  * @typedef {{kind: string, id?: number, key?: string, host?: string}} Suspect
@@ -8,7 +8,29 @@
  * @property {Suspect[]} [suspects]
  * @property {{kind: string, reason?: string}} [undo] The result of the automatic undo.
  * @property {number} [by] The change that has superseded it.
+ * @property {string} [result] What became of a superseded change.
  */
+
+/** @type {Record<string, string>} The states whose word differs from their name in the API. */
+const STATE_WORDS = {
+  observing: 'unhealthy', halted: 'not changed', unable: 'cannot begin', unchecked: 'not checked',
+  'rolling-back': 'rolling back', 'rolled-back': 'rolled back',
+};
+
+/** The phases that say what a failure has done to the files of a host. */
+export const FAILED_PHASES = ['failed', 'rejected', 'rolling-back', 'rolled-back'];
+
+/**
+ * Returns the word for a stage, a phase or the state of a hook. It is that of `HookStage::name`, which etcdctl prints.
+ * @type {(state: string) => string}
+ */
+export const nameState = (state) => (Object.hasOwn(STATE_WORDS, state) ? STATE_WORDS[state] : state);
+
+/** @type {(result: {stage: string, phase?: string}) => string} */
+export function nameResult({ stage, phase = '' }) {
+  const hasFailed = stage === 'failed' || stage === 'rolling-back';
+  return nameState(hasFailed && FAILED_PHASES.includes(phase) ? phase : stage);
+}
 
 /**
  * Describes what has become of a change. The text is empty if no hook watches its keys.

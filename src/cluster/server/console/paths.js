@@ -9,6 +9,9 @@ export const nameOf = (key) => key.slice(key.lastIndexOf('/') + 1);
 /** The path of `name` in a directory. */
 export const join = (directory, name) => `${directory === '/' ? '' : directory}/${name}`;
 
+/** Whether a name, which may have slashes, stays below the directory that it is joined to. */
+export const staysBelow = (name) => name.split('/').every((part) => !['', '.', '..'].includes(part));
+
 /** Whether a key is somewhere below a directory. */
 export const isBelow = (key, directory) => key.startsWith(directory === '/' ? '/' : `${directory}/`) && key !== '/';
 
@@ -32,7 +35,12 @@ export function fromHash(hash) {
   } catch {
     path = '/';
   }
-  const parts = path.split('/').filter((part) => part !== '');
+  // Resolve dots as the member does, so that the page never shows or deletes one key under the name of another.
+  const parts = [];
+  for (const part of path.split('/')) {
+    if (part === '..') parts.pop();
+    else if (part !== '' && part !== '.') parts.push(part);
+  }
   const clean = `/${parts.join('/')}`;
   if (path.endsWith('/') || parts.length === 0) return { directory: clean, key: null };
   return { directory: parentOf(clean), key: clean };

@@ -51,7 +51,7 @@ const RETRY_PAUSE = 1500;
 const isRefusal = (error) => error instanceof ApiError && error.status >= 400 && error.status < 500;
 
 /** @type {(value: ByteString) => Bytes} */
-const toBytes = (value) => (typeof value === 'string' ? fromText(value) : atob(value.base64));
+export const toBytes = (value) => (typeof value === 'string' ? fromText(value) : atob(value.base64));
 
 /** @type {(text: string) => HTMLElement} */
 const createHint = (text) => element('p', { class: 'hint' }, text);
@@ -94,7 +94,7 @@ export const describeAction = ({ action, undoes }) => (undoes ? `undo of ${undoe
  * Returns the name of a key. That of a site's file is its source, as in "shop/files/etc/shop.env".
  * @param {ByteString} key
  */
-function nameKey(key) {
+export function nameKey(key) {
   const [, directory, encoded] = /^\/sites\/[^/]+\/services\/([^/]+\/files\/)([^/]+)$/.exec(toBytes(key)) ?? [];
   if (!directory) return toEscaped(toBytes(key));
   return toEscaped(directory + encoded.replace(/~([0-9A-F]{2})/g, (_, hex) => String.fromCharCode(parseInt(hex, 16))));

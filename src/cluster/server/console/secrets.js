@@ -42,6 +42,9 @@ async function requestMarks() {
 /** @type {(api: 'v2' | 'v3', key: string) => boolean} */
 export const isSecret = (api, key) => marks?.[api].some((mark) => `${key}/`.startsWith(`${mark}/`)) ?? true;
 
+/** Returns a text that changes whenever a key becomes secret. */
+export const identifyMarks = () => JSON.stringify(marks);
+
 /** The button that shows and hides the values in the panel of a secret key. */
 export class SecretSwitch {
   #panel;
@@ -53,7 +56,14 @@ export class SecretSwitch {
   constructor(panel) {
     this.#panel = panel;
     panel.querySelector('.view-head')?.append(this.#button);
-    panel.querySelector('.value')?.after(element('p', { class: 'mask hint' }, `${MASK} This value is secret.`));
+
+    const createMask = () => element('p', { class: 'mask hint' }, `${MASK} This value is secret.`);
+    panel.querySelector('.value')?.after(createMask());
+
+    // The form replaces the value and its button, so it needs a button of its own.
+    const formMask = createMask();
+    formMask.append(element('button', { type: 'button', click: () => this.#show(true) }, 'Show'));
+    panel.querySelector('textarea')?.after(formMask);
   }
 
   /** @param {boolean} isSecretKey */

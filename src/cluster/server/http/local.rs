@@ -55,7 +55,10 @@ async fn push(reporter: &Reporter, request: &mut Request<Incoming>) -> Reply {
     match serde_json::from_slice(&json) {
         Ok(push) => {
             reporter.push(push);
-            reply::done()
+            match reporter.list_orders().as_slice() {
+                [] => reply::done(),
+                orders => reply::json(to_json(&orders)),
+            }
         }
         Err(error) => reply::invalid_message(&format!("not a status: {error}")),
     }

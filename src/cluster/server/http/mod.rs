@@ -277,6 +277,7 @@ impl ApiState {
             Route::Activity => {
                 v2::fleet::list_activity(self, v2::fleet::to_reader(&caller, request))
             }
+            Route::Events => Box::pin(v2::events::wait(self, &caller, request)).await,
             Route::Followers => {
                 Box::pin(v2::followers::wait(self, &caller, request.uri().query())).await
             }
@@ -322,6 +323,7 @@ impl ApiState {
             Route::Root => ops::console::root(request.headers()),
             Route::Console(file) => ops::console::handle(file, request.headers()),
             Route::ConsoleSecrets => ops::console::list_secrets(self, &caller),
+            Route::ConsoleProblems => Box::pin(ops::problems::list(self, &caller)).await,
             Route::ConsoleStatus => {
                 Box::pin(ops::status::console(self, &caller, request.headers())).await
             }
@@ -445,6 +447,7 @@ impl ApiState {
                 | Route::Followers
                 | Route::Failures
                 | Route::Activity
+                | Route::Events
                 | Route::Site(_)
         );
         let denied = match caller {

@@ -8,6 +8,7 @@ use oxetcd_base::access::Need;
 use oxetcd_base::cluster::MemberId;
 use oxetcd_fleet::hook_keys::HOOK_GROUPS_PATH;
 use oxetcd_fleet::renewal::{OWN_RENEWAL_PATH, RENEWALS_PATH};
+use oxetcd_fleet::report::events::EVENTS_PATH;
 use oxetcd_fleet::report::inputs::{RENDERING_HOOKS_PATH, UNCHECKED_HOOKS_PATH};
 use oxetcd_fleet::report::{
     ACTIVITY_PATH, FAILURES_PATH, FLEET_PATH, FOLLOWERS_PATH, TEMPLATES_PATH,
@@ -94,6 +95,8 @@ pub(super) enum Route<'a> {
     Failures,
     /// The steps that hooks are running.
     Activity,
+    /// The results of the event hooks for a write.
+    Events,
     /// The root of the port, which leads a browser to the console.
     Root,
     /// A file of the console: what follows `/mod/dashboard`.
@@ -102,6 +105,8 @@ pub(super) enum Route<'a> {
     ConsoleStatus,
     /// The keys whose values the console masks.
     ConsoleSecrets,
+    /// The problems that the console shows.
+    ConsoleProblems,
     /// The state of this host in the takeover from etcd.
     Takeover,
     /// An endpoint of the peer port.
@@ -168,6 +173,9 @@ pub(super) fn client(path: &str) -> Option<Route<'_>> {
     if path == "/mod/dashboard/status" {
         return Some(Route::ConsoleStatus);
     }
+    if path == "/mod/dashboard/problems" {
+        return Some(Route::ConsoleProblems);
+    }
     if path == "/mod/dashboard/secrets" {
         return Some(Route::ConsoleSecrets);
     }
@@ -184,6 +192,7 @@ pub(super) fn client(path: &str) -> Option<Route<'_>> {
         RENDERING_HOOKS_PATH => Some(Route::RenderingHooks),
         UNCHECKED_HOOKS_PATH => Some(Route::UncheckedHooks),
         ACTIVITY_PATH => Some(Route::Activity),
+        EVENTS_PATH => Some(Route::Events),
         FAILURES_PATH => Some(Route::Failures),
         FOLLOWERS_PATH => Some(Route::Followers),
         RENEWALS_PATH => Some(Route::Renewals),
@@ -260,7 +269,7 @@ impl Route<'_> {
         let reads = matches!(*method, Method::GET | Method::HEAD);
         Some(match self {
             Self::Keys(_) | Self::Transaction => return None,
-            Self::ConsoleStatus | Self::ConsoleSecrets => return None,
+            Self::ConsoleStatus | Self::ConsoleSecrets | Self::ConsoleProblems => return None,
             Self::Renewals | Self::OwnRenewal | Self::LockQueue => return None,
             Self::Records(route) => return route.need(reads),
             Self::Templates
@@ -269,6 +278,7 @@ impl Route<'_> {
             | Self::HookGroups
             | Self::Followers
             | Self::Activity
+            | Self::Events
             | Self::Failures => {
                 return None;
             }
@@ -331,7 +341,10 @@ impl Route<'_> {
     pub(super) fn needs_author(self, method: &Method) -> bool {
         if let Self::Records(route) = self {
             return !method.is_safe()
-                && !matches!(route, RecordRoute::OwnStep | RecordRoute::OwnOrder);
+                && !matches!(
+                    route,
+                    RecordRoute::OwnStep | RecordRoute::OwnOrder | RecordRoute::Whole
+                );
         }
         matches!(self, Self::History(_)) || self.need(method) == Some(Need::ChangeCluster)
     }
@@ -347,9 +360,11 @@ impl Route<'_> {
             ),
             Self::Records(route) => route.serves(method),
             Self::History(route) => route.serves(method),
-            Self::Transaction | Self::Enrolment | Self::Renewals | Self::OwnRenewal => {
-                (*method == Method::POST, "POST, OPTIONS")
-            }
+            Self::Transaction
+            | Self::Enrolment
+            | Self::Renewals
+            | Self::OwnRenewal
+            | Self::Events => (*method == Method::POST, "POST, OPTIONS"),
             Self::Hosts(
                 HostRoute::Revocation(_)
                 | HostRoute::TokenRevocation(_)
@@ -372,6 +387,7 @@ impl Route<'_> {
             | Self::Console(_)
             | Self::ConsoleStatus
             | Self::ConsoleSecrets
+            | Self::ConsoleProblems
             | Self::Templates
             | Self::RenderingHooks
             | Self::UncheckedHooks

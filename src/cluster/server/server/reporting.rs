@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::Full;
-use hyper::header::HeaderValue;
+use hyper::header::{HeaderMap, HeaderValue};
 use hyper::{Method, Request, Response, Uri};
 use jiff::Timestamp;
 use tokio::sync::watch;
@@ -18,8 +18,10 @@ use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use oxetcd_base::cluster::{Address, Member, peer_address};
+use oxetcd_base::util::pace::Pace;
 use oxetcd_fleet::report::instance::Instance;
 use oxetcd_fleet::report::own::{DigestedReport, Reporter, summarize};
+use oxetcd_fleet::report::restarts::{ORDERS_HEADER, RestartOrder};
 use oxetcd_fleet::report::{
     self, FLEET_PATH, HEARTBEAT_HEADER, Heartbeat, Items, KNOWN, Report, Role, WANTED, to_json,
 };
@@ -37,7 +39,7 @@ use crate::http::proxy::{Upstream, mark_instance};
 /// The interval between a standby's heartbeats, and between a worker's attempts to find a member that accepts reports.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// The minimum interval between reports. Changes during the pause are batched into the next report.
+/// The interval between reports that keep changing. Changes during the pause are batched into the next report.
 const REPORT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The interval at which a member polls its hook and service statuses for changes to save to disk.
@@ -147,6 +149,7 @@ impl WorkerReports {
 
     /// Stores the polled member's address and its response to the heartbeat, for `run` to act on.
     pub(super) fn record(&self, member: &Address, response: &Response<Bytes>) {
+        keep_orders(&self.reporter, response.headers());
         let result = response.headers().get(HEARTBEAT_HEADER).cloned();
         self.polled.send_replace(Some((member.clone(), result)));
     }
@@ -157,6 +160,7 @@ impl WorkerReports {
         let mut polled = self.polled.subscribe();
         let mut refusals = RepeatFilter::default();
         let mut substitute = 0;
+        let mut pace = Pace::default();
         let mut changes = watch_own_report(&self.reporter);
 
         loop {
@@ -194,7 +198,7 @@ impl WorkerReports {
                     if let Ok(response) = fetch(&upstream, &member, request).await {
                         log_refusal(&mut refusals, read_refusal(response.body()).as_deref());
                     }
-                    sleep(REPORT_PAUSE).await;
+                    pace.pause(REPORT_PAUSE).await;
                 }
                 Some(reason) => log_refusal(&mut refusals, reason.to_str().ok()),
             }
@@ -223,6 +227,7 @@ pub(super) async fn report_as_standby(
     leader: watch::Receiver<Option<Member>>,
 ) {
     let mut address = None;
+    let mut pace = Pace::default();
     let mut refusals = RepeatFilter::default();
     let mut changes = watch_own_report(&reporter);
 
@@ -242,6 +247,7 @@ pub(super) async fn report_as_standby(
         if let Some(address) = &address
             && let Ok(response) = http::request(&tls, address, heartbeat, INTERVAL).await
         {
+            keep_orders(&reporter, &response.headers);
             let result = response.headers.get(HEARTBEAT_HEADER);
             if result.is_some_and(|result| result == KNOWN) {
                 log_refusal(&mut refusals, None);
@@ -253,8 +259,20 @@ pub(super) async fn report_as_standby(
             }
         }
 
-        sleep(REPORT_PAUSE).await;
+        pace.pause(REPORT_PAUSE).await;
         let _ = timeout(INTERVAL.saturating_sub(REPORT_PAUSE), changes.changed()).await;
+    }
+}
+
+/// Keeps the orders in a member's response to a heartbeat for the hooks of this host.
+fn keep_orders(reporter: &Reporter, headers: &HeaderMap) {
+    let Some(json) = headers.get(ORDERS_HEADER) else {
+        return;
+    };
+
+    let orders: Vec<RestartOrder> = serde_json::from_slice(json.as_bytes()).unwrap_or_default();
+    for order in orders {
+        reporter.add_order(order);
     }
 }
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use oxetcd_base::access::Principal;
 use oxetcd_base::api::Api;
-use oxetcd_fleet::history::{ByteString, ChangeRefusal, UndoRequest};
+use oxetcd_fleet::history::{ByteString, ChangeRefusal, KeyDiff, UndoRequest};
 use oxetcd_fleet::rollout::KeyScope;
 use oxetcd_fleet::rollout::history::{ChangeHistory, KeyChange, UndoObjection, ValueChange};
 use oxetcd_fleet::rollout::placement::Reassignment;
@@ -19,6 +19,10 @@ use super::record::{AuditRecord, RecordClass, has_values};
 use crate::encoding::hash;
 use crate::migrate::Rule;
 use crate::{Event, Interest, Path, SCAN_MAX, Store};
+
+/// The number of records in which a whole change is sought. A hook asks right after the change, and
+/// only acts a little later if that is missed.
+const WHOLE_SEARCH_MAX: usize = 64;
 
 impl ChangeHistory for Store {
     fn list_changes(&self, after: u64) -> Box<dyn Iterator<Item = KeyChange> + '_> {
@@ -92,6 +96,26 @@ impl Store {
     /// Returns the ID of the newest audit record that changed keys, or 0 if there is none.
     pub fn last_key_change_id(&self) -> u64 {
         self.key_queue().next().map_or(0, |(id, _)| *id)
+    }
+
+    /// Returns whether a whole change has written a key in `scope` since index `after`.
+    pub fn has_whole_change(&self, scope: &KeyScope, after: u64) -> bool {
+        let is_watched = |diff: &KeyDiff| scope.watches(scope.api, &diff.key.to_text());
+        self.list_key_records(0)
+            .take(WHOLE_SEARCH_MAX)
+            .filter(|record| record.api == scope.api)
+            .take_while(|record| record.index > after)
+            .any(|record| record.is_whole() && record.keys.iter().any(is_watched))
+    }
+
+    /// Returns the index just before the whole change that has ended at `index`, if there is such a change.
+    pub fn find_whole_start(&self, api: Api, index: u64) -> Option<u64> {
+        self.list_key_records(0)
+            .filter(|record| record.api == api)
+            .take_while(|record| record.index >= index)
+            .filter(|record| record.index == index && record.is_whole())
+            .filter_map(|record| record.since)
+            .min()
     }
 
     /// Returns whether the history lacks the values to undo change `id`, or that change is itself an

@@ -38,9 +38,9 @@ mod preview;
 mod proofs;
 mod query;
 mod record;
+mod secrets;
 mod single_key;
 mod site_reads;
-mod site_secrets;
 mod sites;
 #[cfg(test)]
 mod tests;

@@ -6,7 +6,9 @@ use jiff::Timestamp;
 use oxetcd_base::access::ranges::Permission;
 use oxetcd_base::access::{Author, Principal};
 use oxetcd_base::api::Api;
-use oxetcd_fleet::history::{HistoryEntry, HistoryPage, HistoryQuery, TrackedKey, TrackedPrefix};
+use oxetcd_fleet::history::{
+    HistoryEntry, HistoryPage, HistoryQuery, TrackedKey, TrackedPrefix, WantedKeys,
+};
 use oxetcd_fleet::rollout::Restart;
 use oxetcd_fleet::rollout::history::KeyChange;
 
@@ -269,10 +271,14 @@ fn to_entry(mut record: AuditRecord, with_values: bool) -> HistoryEntry {
         action: record.action,
         subject: non_empty(record.subject),
         message: non_empty(record.message),
-        file: non_empty(record.file),
+        file: non_empty(record.file).filter(|file| file != WantedKeys::AWAITED),
         undoes: record.undoes,
         api: (record.class == RecordClass::Keys).then_some(record.api),
         index: record.index,
+        first_index: record
+            .since
+            .map(|since| since + 1)
+            .filter(|first| *first < record.index),
         key_count,
         has_values: record.keys.iter().any(has_values),
         keys: record.keys,

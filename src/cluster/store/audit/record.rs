@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use oxetcd_base::access::{Author, Principal};
 use oxetcd_base::api::Api;
-use oxetcd_fleet::history::{ByteString, KeyDiff, SITE_BYTES_MAX};
+use oxetcd_fleet::history::{ByteString, KeyDiff, SITE_BYTES_MAX, WantedKeys};
 
 /// Maximum total size of the keys and values in one record.
 pub(super) const RECORD_BYTES_MAX: usize = 16 << 20;
@@ -80,6 +80,13 @@ impl RecordClass {
 impl AuditRecord {
     pub(super) fn is_apply(&self) -> bool {
         self.action == "apply"
+    }
+
+    /// Returns whether no further write belongs to this change. A single key whose writer does not
+    /// wait may be one of several in a script.
+    pub(super) fn is_whole(&self) -> bool {
+        let has_all_keys = !self.prefixes.is_empty() || self.file == WantedKeys::AWAITED;
+        self.undoes.is_some() || self.is_apply() && has_all_keys
     }
 
     /// Returns whether the record omits some of the change's keys or values.

@@ -118,6 +118,7 @@ pub static TABLE: &[Metric] = &[
     row("oxetcd_snapshot_size_bytes", Gauge, Bytes, &[], "Size of the last snapshot that this process wrote; 0 before the first."),
     row("oxetcd_disk_free_bytes", Gauge, Bytes, &[], "Free space of the file system with the data directory, for this process."),
     row("oxetcd_disk_size_bytes", Gauge, Bytes, &[], "Size of that file system."),
+    row("oxetcd_migration_copy", Gauge, Count, &[], "Whether the data directory still holds before-version-9, the copy of its data from before a migration."),
 
     row("oxetcd_apply_duration_seconds", Histogram, Seconds, &[], "Time to apply a batch of committed entries."),
     row("oxetcd_cluster_version", Gauge, Count, &[], "Cluster version in effect."),
@@ -244,6 +245,8 @@ pub static HOOK_TABLE: &[Metric] = &[
     row("oxetcd_hook_last_success_timestamp_seconds", Gauge, Seconds, &["hook"], "When an attempt succeeded last, in seconds since 1970; 0 for never."),
     row("oxetcd_hook_successes_total", Counter, Count, &["hook"], "Attempts that succeeded since the process of the hook was started."),
     row("oxetcd_hook_failures_total", Counter, Count, &["hook"], "Attempts that failed since then."),
+    row("oxetcd_hook_failing_keys", Gauge, Count, &["hook"], "Keys for which the command of an event hook has failed, and has yet to succeed."),
+    row("oxetcd_hook_skips_total", Counter, Count, &["hook"], "Times that an event hook had to skip changes, because the cluster had dropped their events or the command could not handle them."),
     row("oxetcd_backup_failing", Gauge, Count, &[], "Whether the last run of etcd-backup.service failed."),
     row("oxetcd_backup_overdue", Gauge, Count, &[], "Whether the timer is on and the newest backup is too old."),
     row("oxetcd_backup_last_success_timestamp_seconds", Gauge, Seconds, &[], "Time of the newest backup, in seconds since 1970; 0 for none."),

@@ -6,18 +6,20 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use hyper::Method;
 use prost::Message;
 use tonic::Code;
 
 use oxetcd_base::cluster::Address;
 use oxetcd_base::proto;
 
-use super::error::{Error, parse, parse_line};
-use super::table::{Call, Failed, to_request, within};
+use super::error::Error;
+use super::grpc::is_closed_before_call;
+use super::table::{Call, Failed, within};
 use crate::connection::MessageLimits;
-use crate::fault::is_proxy_outage;
 use crate::request::RESPONSE_TIMEOUT;
-use crate::{Client, Step};
+use crate::watch::status::refresh_members;
+use crate::{Client, Request, Step};
 
 /// The sender of a response.
 pub(super) struct Responder {
@@ -148,7 +150,8 @@ impl Client {
         call: &dyn AnyCall,
         limit: Option<Duration>,
     ) -> Result<(Address, AnyResponse), Error> {
-        let is_outage = |called: &Result<_, Error>| matches!(called, Err(Error::Client(crate::Error::InvalidResponse { status, .. })) if is_proxy_outage(*status));
+        let is_outage =
+            |called: &Result<_, Error>| called.as_ref().is_err_and(Error::is_proxy_outage);
         self.outlast_proxy(|| self.call_in_turn(call, limit), is_outage)
             .await
     }
@@ -228,14 +231,32 @@ impl Client {
                 {
                     needs_login = login.is_due();
                 }
+                Err(failed) if self.may_be_standby(&failed) => {
+                    Box::pin(refresh_members(self)).await;
+                    return Err(failed);
+                }
                 called => return called,
             }
         }
     }
 
-    /// Reports a call to the observer, in the form of the gateway.
-    pub(super) fn observe_call(&self, member: &Address, call: &impl Call) {
-        self.observe(member, &to_request(call));
+    /// Returns whether a failure may be that of a standby which cannot forward the call. gRPC has no redirects, so
+    /// the client then needs the list of members.
+    fn may_be_standby(&self, failed: &Failed) -> bool {
+        match failed {
+            Failed::Refused(error) => {
+                error.code() == Some(Code::Unavailable) && self.is_at_oxetcd()
+            }
+            Failed::Lost(_) => is_closed_before_call(failed),
+        }
+    }
+
+    /// Reports a call to the observer, as the request with which `curl` can repeat it.
+    pub(super) fn observe_call<C: Call>(&self, member: &Address, call: &C) {
+        if self.observer.is_some() {
+            let request = Request::json(Method::POST, C::PATH, call);
+            self.observe(member, &request);
+        }
     }
 
     /// Sends a call to one member, and returns its first response.
@@ -245,30 +266,20 @@ impl Client {
         call: &C,
         limit: Option<Duration>,
     ) -> Result<(Responder, C::Response), Failed> {
-        let is_grpc = self.transport.channels.is_some();
         let sending = Box::pin(async {
-            if is_grpc {
-                let response = self.open_call(member, call).await?.expect().await?;
-                return Ok((member.clone(), false, response));
-            }
-            let answer = self.send_to(member, &to_request(call)).await;
-            let answer = answer.map_err(Failed::Lost)?;
-            if !answer.is_success() {
-                return Err(Error::from_answer(&answer).into());
-            }
-            let read = if C::IS_STREAM { parse_line } else { parse };
-            let response = read(&answer.member, &answer.body)?;
-            Ok((answer.member, answer.is_oxetcd, response))
+            let responses = self.open_call(member, call).await?;
+            let responder = Responder {
+                member: member.clone(),
+                is_oxetcd: responses.channel.is_oxetcd(),
+            };
+            Ok((responder, responses.single().await?))
         });
-        // A request of the gateway has a timeout of its own.
-        let default = is_grpc.then(|| self.timeout.unwrap_or(RESPONSE_TIMEOUT));
-        let sent = match limit.or(default) {
-            Some(limit) => within(limit, sending).await,
-            None => sending.await,
-        };
+
+        let limit = limit.or(self.timeout).unwrap_or(RESPONSE_TIMEOUT);
+        let sent = within(limit, sending).await;
         if let Err(Failed::Lost(failure)) = &sent {
-            (self.observer)(Step::Failure(member, &failure.cause));
+            self.report(Step::Failure(member, &failure.cause));
         }
-        sent.map(|(member, is_oxetcd, response)| (Responder { member, is_oxetcd }, response))
+        sent
     }
 }

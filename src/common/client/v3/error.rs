@@ -1,13 +1,10 @@
-//! The errors of the v3 API, and reading them from the gateway's JSON.
+//! The errors of the v3 API.
 
-use serde::Deserialize;
-use serde::de::DeserializeOwned;
 use tonic::Code;
 
 use oxetcd_base::cluster::Address;
-use oxetcd_base::util::user_file::excerpt;
 
-use crate::Answer;
+use crate::fault::{Fault, is_proxy_outage};
 
 /// etcd's text for a revision that was compacted.
 const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
@@ -41,20 +38,34 @@ const LEASE_EXISTS: &str = "etcdserver: lease already exists";
 /// Parts of the texts of etcd and of gRPC for a request above their limits.
 const TOO_LARGE: [&str; 2] = ["too large", "larger than max"];
 
-/// A part of the plain text with which etcd's gateway refuses a client certificate that has a common name.
-const COMMON_NAME: &str = "CommonName";
+/// etcd's text for a missing permission.
+const PERMISSION_DENIED: &str = "etcdserver: permission denied";
+
+/// The beginnings of etcd's texts whose codes decide what a caller does next. `grpc-proxy` and a cancelled watch pass on only
+/// the text.
+const CODES: [(&str, Code); 9] = [
+    (PERMISSION_DENIED, Code::PermissionDenied),
+    ("etcdserver: invalid auth token", Code::Unauthenticated),
+    (LOGIN_FAILED, Code::InvalidArgument),
+    (NO_USER, Code::InvalidArgument),
+    ("etcdserver: request is too large", Code::InvalidArgument),
+    ("etcdserver: requested lease not found", Code::NotFound),
+    (NO_LEADER, Code::Unavailable),
+    ("etcdserver: leader changed", Code::Unavailable),
+    ("etcdserver: request timed out", Code::Unavailable),
+];
 
 /// The error of a call or a watch.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// No member received the request, no response came, or it is not one of the gateway.
+    /// No member received the request, no response came, or it is not one of gRPC.
     #[error(transparent)]
     Client(#[from] crate::Error),
     /// The API refused the request, with this gRPC code and text.
     #[error("{message}")]
     Status { code: Code, message: String },
-    /// The server has no gateway (404).
-    #[error("{0} does not serve the v3 API")]
+    /// The server does not speak gRPC, as etcd 2 or a proxy for HTTP/1.
+    #[error("{0} does not serve the v3 API over gRPC")]
     NotServed(Address),
     /// The events of a watch were compacted; the first revision that can still be watched.
     #[error("{COMPACTED}")]
@@ -64,22 +75,6 @@ pub enum Error {
         "the store at {0} was replaced: its cluster id differs, or its revision is lower than before"
     )]
     Replaced(Address),
-}
-
-/// The body of an error. In a stream, etcd calls the code `grpc_code`.
-#[derive(Deserialize)]
-struct Status {
-    #[serde(alias = "grpc_code")]
-    code: i32,
-    message: String,
-}
-
-/// One line of a stream.
-#[derive(Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum Line<T> {
-    Result(T),
-    Error(Status),
 }
 
 impl Error {
@@ -106,14 +101,19 @@ impl Error {
         ) && TOO_LARGE.iter().any(|text| self.message().contains(text))
     }
 
-    /// Returns whether etcd's gateway refused the client certificate for its common name.
-    pub fn is_common_name_refused(&self) -> bool {
-        matches!(self, Self::Client(crate::Error::InvalidResponse { cause, .. }) if cause.contains(COMMON_NAME))
-    }
-
     /// Returns whether the user may not use the keys.
     pub fn is_permission_denied(&self) -> bool {
-        self.code() == Some(Code::PermissionDenied)
+        self.message().starts_with(PERMISSION_DENIED)
+    }
+
+    /// Returns whether the caller was refused for a reason that no role can change, such as a revoked certificate.
+    pub(super) fn is_caller_refused(&self) -> bool {
+        self.code() == Some(Code::PermissionDenied) && !self.is_permission_denied()
+    }
+
+    /// Returns whether a proxy has reported an outage in place of a member.
+    pub(super) fn is_proxy_outage(&self) -> bool {
+        matches!(self, Self::Client(crate::Error::InvalidResponse { status, .. }) if is_proxy_outage(*status))
     }
 
     /// Returns whether access control is on and the caller has no user.
@@ -123,7 +123,7 @@ impl Error {
 
     /// Returns whether the caller was refused: for a wrong password, a missing user, or missing rights.
     pub fn is_unauthorized(&self) -> bool {
-        self.is_permission_denied()
+        self.code() == Some(Code::PermissionDenied)
             || self.is_token_rejected()
             || self.message().starts_with(LOGIN_FAILED)
     }
@@ -137,6 +137,25 @@ impl Error {
                 Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled
             ),
             Self::NotServed(_) | Self::Compacted(_) | Self::Replaced(_) => false,
+        }
+    }
+
+    /// Classifies the error. A limit of the server or a full quota counts as an outage.
+    pub fn fault(&self) -> Fault {
+        match self {
+            Self::Client(error) => error.fault(),
+            _ if self.is_transient() => Fault::Unavailable,
+            _ if self.is_too_large() => Fault::Refused,
+            Self::Status {
+                code: Code::ResourceExhausted | Code::Unknown | Code::Internal,
+                ..
+            } => Fault::Unavailable,
+            Self::NotServed(_)
+            | Self::Status {
+                code: Code::Unimplemented,
+                ..
+            } => Fault::Unsupported,
+            Self::Status { .. } | Self::Compacted(_) | Self::Replaced(_) => Fault::Refused,
         }
     }
 
@@ -179,69 +198,30 @@ impl Error {
         let (name, message) = wrapped
             .and_then(|rest| rest.split_once(" desc = "))
             .unwrap_or(("", reason));
-        let code = match (name, message) {
-            (_, "etcdserver: permission denied") => Code::PermissionDenied,
-            (_, "etcdserver: invalid auth token") => Code::Unauthenticated,
-            (_, "" | NO_LEADER) => Code::Unavailable,
-            _ => (1..=16)
-                .map(Code::from_i32)
-                .find(|code| format!("{code:?}") == name)
-                .unwrap_or(Code::Unknown),
-        };
-        let message = if message.is_empty() {
-            "the member has cancelled the watch"
-        } else {
-            message
-        };
+        if message.is_empty() {
+            return Self::from_status(Code::Unavailable, "the member has cancelled the watch");
+        }
+
+        let mut codes = (1..=16).map(Code::from_i32);
+        let code = codes.find(|code| format!("{code:?}") == name);
+        Self::from_status(code.unwrap_or(Code::Unknown), message)
+    }
+
+    /// Converts the status of a call. An unknown code is taken from etcd's text.
+    pub(super) fn from_status(mut code: Code, message: &str) -> Self {
+        if code == Code::Unknown
+            && let Some((_, known)) = CODES.iter().find(|(text, _)| message.starts_with(text))
+        {
+            code = *known;
+        }
         Self::Status {
             code,
             message: message.to_owned(),
         }
     }
-
-    /// Converts a response that is no success.
-    pub(super) fn from_answer(answer: &Answer) -> Self {
-        if let Ok(status) = serde_json::from_slice::<Status>(&answer.body) {
-            return status.into();
-        }
-        if let Ok(Line::<()>::Error(status)) = serde_json::from_slice(&answer.body) {
-            return status.into();
-        }
-        if answer.status == 404 {
-            return Self::NotServed(answer.member.clone());
-        }
-        if let Some(reason) = answer.read_refusal() {
-            return invalid(&answer.member, answer.status, reason);
-        }
-        let text = String::from_utf8_lossy(&answer.body);
-        invalid(&answer.member, answer.status, excerpt(text.trim()))
-    }
 }
 
-impl From<Status> for Error {
-    fn from(Status { code, message }: Status) -> Self {
-        let code = Code::from_i32(code);
-        Self::Status { code, message }
-    }
-}
-
-/// Parses the body of a successful response.
-pub(super) fn parse<T: DeserializeOwned>(member: &Address, json: &[u8]) -> Result<T, Error> {
-    serde_json::from_slice(json).map_err(|error| {
-        let cause = format!("not a response of the v3 API ({error})");
-        invalid(member, 200, cause)
-    })
-}
-
-/// Parses one line of a stream, which has a message or an error.
-pub(super) fn parse_line<T: DeserializeOwned>(member: &Address, json: &[u8]) -> Result<T, Error> {
-    match parse(member, json)? {
-        Line::Result(message) => Ok(message),
-        Line::Error(status) => Err(status.into()),
-    }
-}
-
-/// Returns the error for a response that the gateway would not send.
+/// Returns the error for a response that a gRPC server would not send.
 pub(super) fn invalid(member: &Address, status: u16, cause: impl Into<String>) -> Error {
     Error::Client(crate::Error::InvalidResponse {
         member: member.clone(),

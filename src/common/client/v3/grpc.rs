@@ -1,42 +1,27 @@
-//! Calls over gRPC. etcd may have no gateway, and its gateway takes no user from a certificate.
+//! The start of a gRPC call at one member: its metadata, and the head of its response.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use http_body_util::Full;
-use hyper::body::Incoming;
-use hyper::client::conn::http2::{Builder, SendRequest};
-use hyper::header::{CONTENT_TYPE, TE};
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper::{Method, Request};
 
 use oxetcd_base::cluster::Address;
-use oxetcd_base::proto::MemberListRequest;
-use oxetcd_base::util::mutex::lock;
+use oxetcd_base::proto::{AuthenticateRequest, MemberListRequest, WatchRequest};
 use oxetcd_fleet::history::CLAIM_HEADER;
-use oxetcd_system::net::http::SendError;
-use oxetcd_system::net::open_duplex;
+use oxetcd_system::net::http::AS_HOST;
 
-use super::error::Error;
+use super::channel::{Started, begin_head};
+use super::error::{Error, invalid};
+use super::responses::{Responses, read_status, to_frame};
 use super::table::{Call, Failed};
-use super::{AUTHENTICATE, WATCH};
 use crate::Client;
-use crate::connection::{Channels, Transport};
+use crate::connection::Transport;
 use crate::error::{Cause, Failure};
-
-/// The flow-control window of a connection and of a call, in bytes.
-const WINDOW_BYTES: u32 = 4 << 20;
 
 #[doc(hidden)]
 impl Client {
-    /// Makes the v3 calls over gRPC. With TLS, the connector must offer HTTP/2.
-    pub fn with_grpc(mut self) -> Self {
-        self.transport.channels = Some(Channels::default());
-        self
-    }
-
     /// Calls all members at once, and prefers the first that responds, so that no write is sent to one that hangs.
     ///
     /// # Errors
@@ -45,9 +30,26 @@ impl Client {
     pub async fn find_member(&self, limit: Duration) -> Result<(), crate::Error> {
         let (members, call) = (self.members(), MemberListRequest::default());
         let has_choice = members.len() > 1;
+
+        // Root has its rights only at the daemon's socket, so a port must not win by responding first.
+        let socket = members
+            .iter()
+            .enumerate()
+            .find(|(_, member)| member.is_socket());
+        if has_choice
+            && let Some((index, socket)) = socket
+            && self.exchange(socket, &call, Some(limit)).await.is_ok()
+        {
+            self.preferred.store(index, Ordering::Relaxed);
+            return Ok(());
+        }
+
         let probes = members.iter().enumerate().map(async |(index, member)| {
             let cause = match self.exchange(member, &call, Some(limit)).await {
                 Err(Failed::Lost(failure)) => failure.cause,
+                Err(Failed::Refused(Error::NotServed(_))) => {
+                    Cause::Connection(String::from("it does not speak gRPC"))
+                }
                 // Such as a learner, or a standby.
                 Err(Failed::Refused(error)) if has_choice && error.is_transient() => {
                     Cause::Connection(error.to_string())
@@ -68,100 +70,124 @@ impl Client {
         }
         Err(crate::Error::NoMember(tried))
     }
-}
 
-impl Transport {
-    /// Sends a call, and returns the head of its response.
-    pub(super) async fn send_grpc<C: Call>(
+    /// Starts a call at one member, without a timeout.
+    pub(super) async fn open_call<C: Call>(
         &self,
-        channels: &Channels,
         member: &Address,
         call: &C,
-    ) -> Result<hyper::Response<Incoming>, Failure> {
-        let request = self.to_grpc(member, C::METHOD, C::PATH, &call.encode_to_vec())?;
-        self.send_on_channel(channels, member, request).await
+    ) -> Result<Responses<C>, Failed> {
+        let message = call.encode_to_vec();
+        let starting = self.start_checked(member, C::METHOD, &message, !C::IS_BIDIRECTIONAL);
+        let started = Box::pin(starting).await;
+
+        let is_outage = matches!(&started, Err(Failed::Refused(error)) if error.is_proxy_outage());
+        self.has_proxy_outage.store(is_outage, Ordering::Relaxed);
+        started.map(Responses::new)
     }
 
-    async fn send_on_channel(
-        &self,
-        channels: &Channels,
-        member: &Address,
-        request: hyper::Request<Full<Bytes>>,
-    ) -> Result<hyper::Response<Incoming>, Failure> {
-        // It is put back after a response, so a connection that hangs is not used again.
-        let idle = lock(channels)
-            .extract_if(.., |(server, _)| server == member)
-            .last();
-        let mut sender = match idle {
-            Some((_, sender)) if !sender.is_closed() => sender,
-            Some(_) | None => self.open_channel(member).await?,
-        };
-        let response = sender.try_send_request(request).await;
-        let response = response.map_err(|mut error| {
-            let is_sent = error.take_message().is_none();
-            let error = error.into_error();
-            self.to_failure(member, &SendError { is_sent, error })
-        })?;
-        lock(channels).push((member.clone(), sender));
-        Ok(response)
-    }
-
-    async fn open_channel(&self, member: &Address) -> Result<SendRequest<Full<Bytes>>, Failure> {
-        let tls = lock(&self.tls).clone();
-        let stream = Box::pin(open_duplex(member, &tls, self.options)).await;
-        let stream = stream.map_err(|error| Failure::unsent(Cause::Connect(error)))?;
-        let (sender, connection) = Builder::new(TokioExecutor::new())
-            .initial_connection_window_size(WINDOW_BYTES)
-            .initial_stream_window_size(WINDOW_BYTES)
-            .handshake(TokioIo::new(stream))
-            .await
-            .map_err(|error| Failure::unsent(Cause::Connection(error.to_string())))?;
-        tokio::spawn(connection);
-        Ok(sender)
-    }
-
-    fn to_grpc(
+    /// Starts a call within the limits of failover, and fails if the head of its response is a refusal.
+    async fn start_checked(
         &self,
         member: &Address,
         method: &str,
-        path: &str,
         message: &[u8],
-    ) -> Result<hyper::Request<Full<Bytes>>, Failure> {
-        self.check_encryption(member)?;
+        is_last: bool,
+    ) -> Result<Started, Failed> {
+        self.check_same_rights(member).await.map_err(Failed::Lost)?;
+        self.probe_if_learned(member).await.map_err(Failed::Lost)?;
 
-        let origin = if member.is_socket() {
-            String::from("http://localhost")
-        } else {
-            member.without_zone().url()
-        };
-        let url = format!("{origin}/etcdserverpb.{method}");
-        let mut request = hyper::Request::post(&url)
-            .header(CONTENT_TYPE, "application/grpc")
-            .header(TE, "trailers");
-        if let Some(token) = self.login.token().filter(|_| path != AUTHENTICATE) {
-            request = request.header("token", token);
+        let transport = &self.transport;
+        let mut started = transport.start_at(member, method, message, is_last).await;
+
+        // A standby that cannot forward calls closes the connection, and gRPC has no redirects. A client
+        // at its socket fetches no list of members, so go where the standby sends plain requests.
+        if member.is_socket()
+            && started.as_ref().is_err_and(is_closed_before_call)
+            && let Some(leader) = Box::pin(self.find_redirect_target(member)).await
+        {
+            started = transport.start_at(&leader, method, message, is_last).await;
         }
-        if let Some(claim) = &self.claim {
-            request = request.header(CLAIM_HEADER, claim);
+
+        let started = started?;
+        let member = &started.channel.member;
+        self.server_deduplicates
+            .store(started.channel.is_oxetcd(), Ordering::Relaxed);
+
+        if let Err(error) = check_head(member, &started) {
+            // A member admits a caller once for each connection, and a proxy may come back with another server.
+            if error.is_caller_refused() || error.code().is_none() {
+                transport.channels.retire(&started.channel);
+            }
+            return Err(error.into());
         }
-        if path == WATCH {
-            request = request.header("hasleader", "true");
+        if member.is_socket() {
+            self.is_local.store(true, Ordering::Relaxed);
         }
-        let length = u32::try_from(message.len()).unwrap_or(u32::MAX);
-        let body = [&[0][..], &length.to_be_bytes(), message].concat();
-        request
-            .body(Full::new(body.into()))
-            .map_err(|_| Failure::unsent(Cause::Target(url)))
+        Ok(started)
     }
 }
 
-/// Returns the outcome of a call, if these headers or trailers have it.
-pub(super) fn read_status(headers: &hyper::HeaderMap) -> Option<Result<(), Error>> {
-    let status = tonic::Status::from_header_map(headers)?;
-    let (code, message) = (status.code(), status.message().to_owned());
-    Some(if code == tonic::Code::Ok {
-        Ok(())
-    } else {
-        Err(Error::Status { code, message })
-    })
+impl Transport {
+    async fn start_at(
+        &self,
+        server: &Address,
+        method: &str,
+        message: &[u8],
+        is_last: bool,
+    ) -> Result<Started, Failed> {
+        let head = self.to_head(server, method).map_err(Failed::Lost)?;
+        self.start_call(server, head, to_frame(message), is_last)
+            .await
+    }
+
+    fn to_head(&self, member: &Address, method: &str) -> Result<Request<()>, Failure> {
+        self.check_encryption(member)?;
+
+        let is_login = method == AuthenticateRequest::METHOD;
+        if is_login && !self.trusts(member) {
+            let cause = format!("{member} is not a member, and is not sent the password");
+            return Err(Failure::unsent(Cause::Connection(cause)));
+        }
+
+        let mut head = begin_head(Method::POST, member, &format!("/etcdserverpb.{method}"));
+        if !is_login
+            && self.trusts(member)
+            && let Some(token) = self.login.token()
+        {
+            head = head.header("token", token);
+        }
+        if let Some(claim) = &self.claim {
+            head = head.header(CLAIM_HEADER, claim);
+        }
+        if self.asks_as_host(member) {
+            head = head.header(AS_HOST.0, AS_HOST.1);
+        }
+        if method == WatchRequest::METHOD {
+            // A member that loses its leader ends the stream.
+            head = head.header("hasleader", "true");
+        }
+        head.body(())
+            .map_err(|_| Failure::unsent(Cause::Target(member.url())))
+    }
+}
+
+/// Returns whether the server has accepted a connection, and has ended it before the call was sent.
+pub(super) fn is_closed_before_call(failed: &Failed) -> bool {
+    matches!(failed, Failed::Lost(failure) if !failure.sent && matches!(failure.cause, Cause::Connection(_)))
+}
+
+/// Returns the error in the head of a response: a status of gRPC, or one of HTTP from a proxy or another kind of server.
+fn check_head(member: &Address, started: &Started) -> Result<(), Error> {
+    read_status(started.response.headers()).transpose()?;
+
+    let status = started.response.status();
+    match status.as_u16() {
+        200 => Ok(()),
+        404 => Err(Error::NotServed(member.clone())),
+        _ => {
+            let reason = status.canonical_reason().unwrap_or_default();
+            Err(invalid(member, status.as_u16(), reason))
+        }
+    }
 }

@@ -48,7 +48,7 @@ impl Login {
         Some((user.name, user.password))
     }
 
-    /// Returns the value of the `Authorization` header.
+    /// Returns the token of the last login.
     pub(crate) fn token(&self) -> Option<HeaderValue> {
         match &*lock(&self.token) {
             Token::Issued(token) => Some(token.clone()),

@@ -8,7 +8,7 @@ use oxetcd_base::proto::{KeyValue, RangeRequest, RangeResponse, ResponseHeader};
 use oxetcd_base::util::mutex::lock;
 
 use super::error::{Error, invalid};
-use crate::{Cause, Client};
+use crate::Client;
 
 /// The number of keys of a page that fits a response even if all values have the largest size.
 const PAGE_KEYS_MIN: usize = 64;
@@ -54,7 +54,7 @@ impl Pages {
         let (member, page) = loop {
             request.limit = self.keys_max.try_into().unwrap_or(i64::MAX);
             match client.call_any(request, None).await {
-                Err(error) if is_too_long(&error) && self.keys_max > PAGE_KEYS_MIN => {
+                Err(error) if error.is_too_large() && self.keys_max > PAGE_KEYS_MIN => {
                     self.keys_max = PAGE_KEYS_MIN;
                 }
                 called => break called?,
@@ -126,11 +126,6 @@ impl Client {
         *lock(&self.cluster_id) = Some(format!("{:x}", header.cluster_id));
         Ok(header)
     }
-}
-
-fn is_too_long(error: &Error) -> bool {
-    matches!(error, Error::Client(crate::Error::NoMember(tried))
-        if tried.iter().any(|(_, cause)| matches!(cause, Cause::TooLong(_))))
 }
 
 /// Returns the `range_end` of all keys that begin with `prefix`.

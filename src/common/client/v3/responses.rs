@@ -1,66 +1,53 @@
-//! The responses of a call as they arrive: lines of the gateway, or messages of gRPC.
+//! The responses of a call as they arrive.
 
 use std::marker::PhantomData;
+use std::sync::Arc;
 
-use bytes::{Buf, BytesMut};
-use http_body_util::BodyExt;
-use hyper::body::Incoming;
+use bytes::{Buf, Bytes, BytesMut};
+use h2::{RecvStream, SendStream};
+use hyper::HeaderMap;
 use prost::Message;
 
-use oxetcd_base::cluster::Address;
-
-use super::error::{Error, invalid, parse_line};
-use super::grpc::read_status;
-use super::table::{Call, Failed, lost, to_request};
+use super::channel::{Channel, Started, describe};
+use super::error::{Error, invalid};
+use super::table::{Call, Failed, lost};
 use crate::error::Cause;
-use crate::response::{BODY_BYTES_MAX, Response};
-use crate::{Answer, Client};
 
 /// The size of a flag and a length, which precede a message of gRPC.
 const PREFIX_BYTES: usize = 5;
 
-/// The responses to a call of type `C`.
+/// The responses to a call of type `C`. Dropping them cancels the call.
 pub(super) struct Responses<C> {
-    member: Address,
-    body: Incoming,
-    is_grpc: bool,
+    pub(super) channel: Arc<Channel>,
+    requests: SendStream<Bytes>,
+    body: RecvStream,
     pending: BytesMut,
-    /// The number of pending bytes that are known to have no line end.
-    searched: usize,
     call: PhantomData<C>,
 }
 
-impl Client {
-    /// Starts a call at one member, without a timeout.
-    pub(super) async fn open_call<C: Call>(
-        &self,
-        member: &Address,
-        call: &C,
-    ) -> Result<Responses<C>, Failed> {
-        let transport = &self.transport;
-        let opened = match &transport.channels {
-            Some(channels) => transport.send_grpc(channels, member, call).await,
-            None => transport.open(member, &to_request(call)).await,
-        };
-        let response = opened.map_err(Failed::Lost)?;
-        read_status(response.headers()).transpose()?;
-        if !response.status().is_success() {
-            let response = Response::read(response, BODY_BYTES_MAX).await;
-            let answer = Answer::new(member.clone(), response.map_err(Failed::Lost)?);
-            return Err(Error::from_answer(&answer).into());
-        }
-        Ok(Responses {
-            member: member.clone(),
-            body: response.into_body(),
-            is_grpc: transport.channels.is_some(),
-            pending: BytesMut::new(),
-            searched: 0,
-            call: PhantomData,
-        })
-    }
-}
-
 impl<C: Call> Responses<C> {
+    pub(super) fn new(started: Started) -> Self {
+        Self {
+            channel: started.channel,
+            requests: started.requests,
+            body: started.response.into_body(),
+            pending: BytesMut::new(),
+            call: PhantomData,
+        }
+    }
+
+    /// Returns the first response, and ends the call.
+    pub(super) async fn single(mut self) -> Result<C::Response, Failed> {
+        let response = self.expect().await?;
+
+        // Wait for the end, because a server counts a cancelled call as failed. An error no longer matters here.
+        if C::IS_BIDIRECTIONAL {
+            let _ = self.requests.send_data(Bytes::new(), true);
+        }
+        let _ = self.next().await;
+        Ok(response)
+    }
+
     /// Returns the next response; the end of the call is an error. Cancel safe.
     pub(super) async fn expect(&mut self) -> Result<C::Response, Failed> {
         let ended = || lost(Cause::Interrupted("the member has ended the call".into()));
@@ -69,43 +56,59 @@ impl<C: Call> Responses<C> {
 
     /// Returns the next response; none after the last. Cancel safe.
     pub(super) async fn next(&mut self) -> Result<Option<C::Response>, Failed> {
+        let interrupted = |error: h2::Error| lost(Cause::Interrupted(describe(&error)));
         loop {
             if let Some(response) = self.take_pending()? {
                 return Ok(Some(response));
             }
-            let Some(frame) = self.body.frame().await else {
+
+            let Some(bytes) = self.body.data().await else {
+                let trailers = self.body.trailers().await.map_err(interrupted)?;
+                let status = trailers.as_ref().and_then(read_status);
+                let cut = || lost(Cause::Interrupted("the call ended without a status".into()));
+                status.ok_or_else(cut)??;
                 return Ok(None);
             };
-            let frame = frame.map_err(|error| lost(Cause::Interrupted(error.to_string())))?;
-            frame.trailers_ref().and_then(read_status).transpose()?;
-            if let Some(bytes) = frame.data_ref() {
-                self.pending.extend_from_slice(bytes);
-            }
+            let bytes = bytes.map_err(interrupted)?;
+            self.pending.extend_from_slice(&bytes);
+            let released = self.body.flow_control().release_capacity(bytes.len());
+            released.map_err(interrupted)?;
         }
     }
 
-    fn take_pending(&mut self) -> Result<Option<C::Response>, Failed> {
-        if self.is_grpc {
-            let length = self.pending.get(1..PREFIX_BYTES);
-            let end = length.map(|mut length| PREFIX_BYTES + length.get_u32() as usize);
-            let Some(end) = end.filter(|end| *end <= self.pending.len()) else {
-                return Ok(None);
-            };
-            let message = self.pending.split_to(end).freeze().slice(PREFIX_BYTES..);
-            return match Message::decode(message) {
-                Ok(response) => Ok(Some(response)),
-                Err(error) => Err(invalid(&self.member, 200, error.to_string()).into()),
-            };
+    fn take_pending(&mut self) -> Result<Option<C::Response>, Error> {
+        let length = self.pending.get(1..PREFIX_BYTES);
+        let end = length.map(|mut length| PREFIX_BYTES + length.get_u32() as usize);
+        let Some(end) = end.filter(|end| *end <= self.pending.len()) else {
+            return Ok(None);
+        };
+
+        // Decode a slice, which copies the fields. Otherwise one key would keep a whole response in memory.
+        let decoded = C::Response::decode(&self.pending[PREFIX_BYTES..end]);
+        self.pending.advance(end);
+        if self.pending.is_empty() {
+            // An idle watch must not keep the buffer of its longest event.
+            self.pending = BytesMut::new();
         }
-        if let Some(end) = memchr::memchr(b'\n', &self.pending[self.searched..]) {
-            let length = std::mem::take(&mut self.searched) + end + 1;
-            let line = self.pending.split_to(length);
-            return Ok(Some(parse_line(&self.member, &line)?));
+
+        match decoded {
+            Ok(response) => Ok(Some(response)),
+            Err(error) => Err(invalid(&self.channel.member, 200, error.to_string())),
         }
-        self.searched = self.pending.len();
-        if self.searched > BODY_BYTES_MAX {
-            return Err(lost(Cause::TooLong(BODY_BYTES_MAX)));
-        }
-        Ok(None)
     }
+}
+
+/// Prefixes a message as gRPC does.
+pub(super) fn to_frame(message: &[u8]) -> Bytes {
+    let length = u32::try_from(message.len()).unwrap_or(u32::MAX);
+    [&[0][..], &length.to_be_bytes(), message].concat().into()
+}
+
+/// Returns the outcome of a call, if these headers or trailers have it.
+pub(super) fn read_status(headers: &HeaderMap) -> Option<Result<(), Error>> {
+    let status = tonic::Status::from_header_map(headers)?;
+    if status.code() == tonic::Code::Ok {
+        return Some(Ok(()));
+    }
+    Some(Err(Error::from_status(status.code(), status.message())))
 }

@@ -2,41 +2,38 @@
 
 use std::time::Duration;
 
-use hyper::Method;
 use prost::Message;
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
 use oxetcd_base::cluster::Address;
 use oxetcd_base::proto;
 
 use super::error::Error;
-use crate::Request;
 use crate::error::{Cause, Failure};
 
 /// A request of the API.
 pub trait Call: Message + Serialize {
     /// The message that answers it.
-    type Response: Message + Default + DeserializeOwned + 'static;
-    /// Its path at the gateway.
+    type Response: Message + Default + 'static;
+    /// The path at which `curl` can make the same call, for an observer.
     const PATH: &'static str;
     /// Its service and method in gRPC.
     const METHOD: &'static str;
     /// Whether it may be sent again if its outcome is unknown.
     const IS_REPEATABLE: bool;
-    /// Whether the response is a line of a stream.
-    const IS_STREAM: bool;
+    /// Whether its requests are a stream. `grpc-proxy` ends such a call with that stream, so it must stay open.
+    const IS_BIDIRECTIONAL: bool;
 }
 
 macro_rules! calls {
-    ($($request:ident -> $response:ident, $path:literal, $method:literal, $is_repeatable:literal, $is_stream:literal;)*) => {$(
+    ($($request:ident -> $response:ident, $path:literal, $method:literal, $is_repeatable:literal, $is_bidirectional:literal;)*) => {$(
         impl Call for proto::$request {
             type Response = proto::$response;
             const PATH: &'static str = concat!("/v3/", $path);
             const METHOD: &'static str = $method;
             const IS_REPEATABLE: bool = $is_repeatable;
-            const IS_STREAM: bool = $is_stream;
+            const IS_BIDIRECTIONAL: bool = $is_bidirectional;
         }
     )*};
 }
@@ -63,7 +60,7 @@ calls! {
     DefragmentRequest -> DefragmentResponse, "maintenance/defragment", "Maintenance/Defragment", true, false;
     DowngradeRequest -> DowngradeResponse, "maintenance/downgrade", "Maintenance/Downgrade", false, false;
     HashKVRequest -> HashKVResponse, "maintenance/hashkv", "Maintenance/HashKV", true, false;
-    SnapshotRequest -> SnapshotResponse, "maintenance/snapshot", "Maintenance/Snapshot", true, true;
+    SnapshotRequest -> SnapshotResponse, "maintenance/snapshot", "Maintenance/Snapshot", true, false;
     MoveLeaderRequest -> MoveLeaderResponse, "maintenance/transfer-leadership", "Maintenance/MoveLeader", false, false;
     AuthenticateRequest -> AuthenticateResponse, "auth/authenticate", "Auth/Authenticate", true, false;
     AuthEnableRequest -> AuthEnableResponse, "auth/enable", "Auth/AuthEnable", false, false;
@@ -85,6 +82,7 @@ calls! {
 }
 
 /// The error of a call at one member.
+#[derive(Clone)]
 pub(super) enum Failed {
     /// No response came.
     Lost(Failure),
@@ -121,9 +119,4 @@ pub(super) async fn within<T>(
 ) -> Result<T, Failed> {
     let late = |_| lost(Cause::Timeout(limit));
     timeout(limit, step).await.map_err(late)?
-}
-
-/// Returns the gateway's request for a call.
-pub(super) fn to_request<C: Call>(call: &C) -> Request {
-    Request::json(Method::POST, C::PATH, call)
 }

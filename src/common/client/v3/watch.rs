@@ -9,6 +9,7 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::sleep;
@@ -30,6 +31,10 @@ use crate::liveness::{HEARTBEAT_TIMEOUT, Heartbeat, Verdict};
 use crate::watch::continuity::Continuity;
 use crate::watch::status::{ask_worker, refresh_members};
 use crate::watch::task::{Failover, Item, RETRY_AFTER, Task};
+
+/// The delay before a watch returns to `grpc-proxy`. The proxy joins a new watch to one of the same keys even if that is dead,
+/// so the delay is longer than the interval of the checks by which other hosts leave it.
+const REJOIN_AFTER: Duration = Duration::from_secs(3);
 
 /// An item of a watch.
 #[derive(Clone, Debug, PartialEq)]
@@ -167,6 +172,7 @@ impl Follow {
         if self.request.start_revision == 0 {
             self.request.start_revision = header.revision.saturating_add(1);
         }
+        let mut token = self.client.transport.login.token();
         let mut stream = within(HEARTBEAT_TIMEOUT, self.open(&responder)).await?;
         self.is_established = true;
         self.is_resumed = true;
@@ -194,7 +200,22 @@ impl Follow {
                     self.continuity.confirm();
                 }
             }
+
+            // `grpc-proxy` reconnects to etcd with the watch's first token. If that has expired, the watch ends in silence.
+            let present = self.client.transport.login.token();
+            let has_new_token = std::mem::replace(&mut token, present) != token;
+            if has_new_token && !responder.is_oxetcd && self.is_grpc_proxy(member).await {
+                drop((stream, heartbeat));
+                sleep(REJOIN_AFTER).await;
+                return Err(lost(Cause::Interrupted("its token has expired".into())));
+            }
         }
+    }
+
+    /// Returns whether a server of the v3 API is etcd's `grpc-proxy`, which lacks `/version`.
+    async fn is_grpc_proxy(&self, server: &Address) -> bool {
+        let version = Box::pin(self.client.transport.probe(server, "/version")).await;
+        version.is_ok_and(|response| response.status == 404)
     }
 
     /// Probes a member before the watch. Other watches share the failure of the member, but not a refusal of this key.

@@ -10,7 +10,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 use oxetcd_base::cluster::Address;
 use oxetcd_base::util::backoff::jitter;
-use oxetcd_system::net::watch::{PROGRESS_AFTER, PROGRESS_HINT, UNFILTERED_HEADER};
+use oxetcd_system::net::watch::{
+    EXACT_PARAMETER, PROGRESS_AFTER, PROGRESS_HINT, UNFILTERED_HEADER,
+};
 
 use super::continuity::Continuity;
 use super::split::{Split, trim};
@@ -24,6 +26,10 @@ use crate::{Answer, Client, Error, Request, error_code};
 
 /// After a long poll without an event that ended earlier than this, the next one is delayed by [`RETRY_AFTER`].
 const POLL_SHORT: Duration = Duration::from_secs(1);
+
+/// The number of streams in a row that may break within an event, before a member's acceptance of the
+/// watch no longer shows that the watch works.
+const BREAKS_MAX: u32 = 2;
 
 /// The failure of a watch at one member.
 enum End {
@@ -40,12 +46,17 @@ struct Follow {
     subject: WatchSubject,
     failover: Failover<WatchEvent>,
     continuity: Continuity,
+    /// Whether to ask for values with all their bytes.
+    is_exact: bool,
+    /// The number of streams that have broken within an event since the last whole one.
+    breaks: u32,
 }
 
 /// Delivers events until an error ends the watch.
 pub(super) async fn follow(
     client: Arc<Client>,
     subject: WatchSubject,
+    is_exact: bool,
     failover: Failover<WatchEvent>,
 ) -> Error {
     let mut follow = Follow {
@@ -53,6 +64,8 @@ pub(super) async fn follow(
         subject,
         failover,
         continuity: Continuity::default(),
+        is_exact,
+        breaks: 0,
     };
     loop {
         let member = match follow.failover.next_member().await {
@@ -100,8 +113,8 @@ impl Follow {
         Ok(status)
     }
 
-    /// Reports that a member has accepted the watch, and joins its checks. See [`Continuity::begin`] for `source`.
-    async fn establish(&mut self, status: &MemberStatus, source: Option<String>) -> Heartbeat {
+    /// Reports that a member has accepted the watch. See [`Continuity::begin`] for `source`.
+    async fn establish(&mut self, status: &MemberStatus, source: Option<String>) {
         let is_continuous = self
             .continuity
             .begin(&self.client, &status.member, source)
@@ -114,7 +127,9 @@ impl Follow {
             raft_term: status.raft.1,
         };
         self.failover.establish(event, is_continuous).await;
+    }
 
+    fn join_checks(&self, status: &MemberStatus) -> Heartbeat {
         let client = Arc::clone(&self.client);
         let known = status.clone();
         self.client.liveness.join(&status.member, move || {
@@ -124,6 +139,13 @@ impl Follow {
         })
     }
 
+    fn add_parameters(&self, mut request: Request) -> Request {
+        if self.is_exact {
+            request.target.extend(["&", EXACT_PARAMETER]);
+        }
+        request
+    }
+
     /// Delivers the events of one stream until it ends.
     async fn stream(&mut self, status: MemberStatus) -> Result<(), End> {
         let WatchSubject {
@@ -131,7 +153,7 @@ impl Follow {
             recursive,
             since,
         } = &self.subject;
-        let request = Request::stream(key, *recursive, *since);
+        let request = self.add_parameters(Request::stream(key, *recursive, *since));
         let mut response = open(&self.client, &status.member, &request).await?;
         if response.status() == 401
             && let Some(request) = request.for_directory()
@@ -141,23 +163,36 @@ impl Follow {
         if !response.status().is_success() {
             return Err(read_refusal(&status, response).await);
         }
-        self.read_stream(&status, response).await.map_err(End::Lost)
+
+        let mut split = Split::default();
+        let ended = self.read_stream(&status, response, &mut split).await;
+        if ended.is_err() && split.is_within_event() {
+            self.breaks = self.breaks.saturating_add(1);
+        }
+        ended.map_err(End::Lost)
     }
 
     async fn read_stream(
         &mut self,
         status: &MemberStatus,
         response: hyper::Response<Incoming>,
+        split: &mut Split,
     ) -> Result<(), Cause> {
         let read_header = |name: &str| response.headers().get(name)?.to_str().ok();
         let source = read_header("x-etcd-cluster-id")
             .zip(read_header(UNFILTERED_HEADER))
             .map(|(cluster, rights)| format!("{cluster} {rights}"));
         let is_unfiltered = source.is_some();
-        let mut heartbeat = self.establish(status, source).await;
+
+        // After repeated breaks, wait for a sign that this stream works. If it breaks too, the watch
+        // is then reported as lost, and backs off.
+        let mut is_established = self.breaks < BREAKS_MAX;
+        if is_established {
+            self.establish(status, source.clone()).await;
+        }
+        let mut heartbeat = self.join_checks(status);
 
         let mut body = response.into_body();
-        let mut split = Split::default();
         let mut progress = None;
         // Hints count only the events from now on, so the index decides until the watch has passed the present one.
         let hints_from = if is_unfiltered {
@@ -178,6 +213,10 @@ impl Follow {
 
                     split.add(&bytes);
                     while let Some(change) = split.next()? {
+                        if !std::mem::replace(&mut is_established, true) {
+                            self.establish(status, source.clone()).await;
+                        }
+                        self.breaks = 0;
                         self.deliver(change).await;
                     }
                     heartbeat.note_activity();
@@ -192,7 +231,13 @@ impl Follow {
                 }
                 verdict = heartbeat.next() => {
                     let index = verdict?;
-                    self.continuity.confirm();
+                    if !is_established && !split.is_within_event() {
+                        is_established = true;
+                        self.establish(status, source.clone()).await;
+                    }
+                    if is_established {
+                        self.continuity.confirm();
+                    }
 
                     // Prefer hints, because renewals raise the index too, and they add no events.
                     let since = self.since();
@@ -200,7 +245,7 @@ impl Follow {
                 }
             };
 
-            if is_behind && progress.is_none() {
+            if is_behind && is_established && progress.is_none() {
                 progress = Some(self.ask_for_progress(&status.member, is_unfiltered));
             }
         }
@@ -227,7 +272,8 @@ impl Follow {
 
     /// Delivers events of long polls until one fails.
     async fn poll(&mut self, status: MemberStatus) -> Result<(), End> {
-        let mut heartbeat = self.establish(&status, None).await;
+        self.establish(&status, None).await;
+        let mut heartbeat = self.join_checks(&status);
         let member = status.member;
 
         loop {
@@ -237,7 +283,7 @@ impl Follow {
                 recursive,
                 since,
             } = &self.subject;
-            let request = Request::watch(key, *recursive, *since);
+            let request = self.add_parameters(Request::watch(key, *recursive, *since));
             self.client.observe(&member, &request);
             let sent_at = Instant::now();
             let mut sending = Box::pin(client.send_to(&member, &request));

@@ -94,8 +94,19 @@ impl Watch {
     /// At most 1,024 events or 8 MiB wait for [`Watch::next`]. Then no more is read from the server; if the
     /// server ends the watch meanwhile, it is resumed at its index.
     pub fn start(client: Arc<Client>, subject: WatchSubject) -> Self {
+        Self::spawn(client, subject, false)
+    }
+
+    /// Starts a watch whose events have `valueBase64` in place of each value that would contain U+FFFD.
+    /// Other servers send the ordinary events.
+    #[doc(hidden)]
+    pub fn start_exact(client: Arc<Client>, subject: WatchSubject) -> Self {
+        Self::spawn(client, subject, true)
+    }
+
+    fn spawn(client: Arc<Client>, subject: WatchSubject, is_exact: bool) -> Self {
         let task = Task::spawn(Arc::clone(&client), |failover| {
-            follow::follow(client, subject, failover)
+            follow::follow(client, subject, is_exact, failover)
         });
         Self { task }
     }

@@ -249,3 +249,59 @@ fn events_are_split_at_any_byte() {
     split.add(b"{\"action\":1}");
     assert!(split.next().is_err());
 }
+
+#[test]
+fn escapes_and_braces_in_a_value_do_not_end_its_event() {
+    let text = r#"{"action":"set","node":{"key":"/a","value":"\\\"}}\u0000\\"}}"#;
+    for piece in 1..text.len() {
+        let mut split = Split::default();
+        let mut values = Vec::new();
+        for bytes in text.repeat(2).as_bytes().chunks(piece) {
+            split.add(bytes);
+            while let Some(change) = split.next().expect("events") {
+                values.extend(change.event.node.value);
+            }
+        }
+        assert_eq!(values, ["\\\"}}\0\\"; 2], "{piece}");
+    }
+}
+
+#[tokio::test]
+async fn a_watch_whose_streams_keep_breaking_is_lost_until_an_event_arrives() {
+    let mut acts = vec![Act::Pieces(vec![event(101)[..30].to_owned()]); 3];
+    acts.push(Act::Pieces(vec![event(101)]));
+    let (address, _) = member(Kind::Oxetcd, acts).await;
+
+    let mut watch = watch(vec![address], Some(101));
+    let mut seen = Vec::new();
+    while seen.last() != Some(&"change") {
+        seen.push(match watch.next().await.expect("it goes on") {
+            WatchEvent::Established { .. } => "established",
+            WatchEvent::Change(_) => "change",
+            WatchEvent::Progress { .. } => "progress",
+            WatchEvent::Lost { .. } => "lost",
+        });
+    }
+    assert_eq!(
+        seen.join(" "),
+        "established lost established lost lost established change"
+    );
+}
+
+#[test]
+fn an_event_may_exceed_64_mib() {
+    let mut split = Split::default();
+    split.add(br#"{"action":"set","node":{"key":"/a","value":""#);
+    let piece = vec![b'x'; 1 << 20];
+    for _ in 0..70 {
+        split.add(&piece);
+        assert!(split.next().expect("a part of an event").is_none());
+    }
+
+    split.add(br#""}}"#);
+    let change = split.next().expect("an event").expect("it is whole");
+    assert_eq!(
+        change.event.node.value.map(|value| value.len()),
+        Some(70 << 20)
+    );
+}

@@ -105,7 +105,7 @@ pub fn bound_output(output: &mut StepOutput) {
     keep_end(&mut output.journal, JOURNAL_BYTES_MAX);
 }
 
-fn keep_end(text: &mut String, bytes_max: usize) {
+pub(super) fn keep_end(text: &mut String, bytes_max: usize) {
     let escaped = escape_controls(text);
     let start = escaped.ceil_char_boundary(escaped.len().saturating_sub(bytes_max));
     *text = escaped[start..].to_owned();

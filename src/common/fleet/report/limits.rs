@@ -90,6 +90,7 @@ impl Items {
         }
         for hook in &mut hooks {
             shrink(hook, |hook| hook.activity = None);
+            shrink(hook, Item::drop_runs);
             shrink(hook, |hook| hook.notices.warnings.truncate(1));
             shrink(hook, |hook| hook.removed_hooks.truncate(1));
         }
@@ -131,8 +132,8 @@ impl Items {
 fn rank(item: &Item) -> Priority {
     if item.hooks_from.is_some() || item.announcer.is_some() || item.state == HOLDING {
         Priority::Essential
-    } else if item.follower.is_some() || item.progress.is_some() {
-        // The rollout coordinator needs state hooks even when they are healthy.
+    } else if item.follower.is_some() || item.progress.is_some() || item.events.is_some() {
+        // The rollout coordinator and the waits need these hooks even when they are healthy.
         Priority::Of(item.level.max(Level::Warning))
     } else {
         Priority::Of(item.level)

@@ -48,8 +48,10 @@ impl Statuses {
             // Keep another process's status for the same service until that status expires, because
             // two announcers of one key can run at the same time.
             if *expiry <= now {
-                old.services
-                    .retain(|old| new.services.iter().all(|service| service.key != old.key));
+                old.services.retain(|old| {
+                    let mut announcers = new.services.iter().chain(&new.facts);
+                    announcers.all(|announcer| announcer.key != old.key)
+                });
                 for service in &mut old.services {
                     if push.retired.contains(&service.name) {
                         service.outdate(NOT_RUNNING, Level::Ok);
@@ -57,6 +59,7 @@ impl Statuses {
                     }
                 }
                 old.locks.clear();
+                old.facts.clear();
                 // The omitted hooks of an ended process are still missing, until a successor reports.
                 if old.hooks.is_empty() || !new.hooks.is_empty() {
                     old.omitted = 0;
@@ -97,6 +100,7 @@ impl Statuses {
             let mut items = select(items);
             if now >= *expiry {
                 items.locks.clear();
+                items.facts.clear();
                 // The process has stopped sending its status, so mark its hooks as dead. Skip hooks
                 // that last reported "not running", because they stopped cleanly.
                 for hook in (items.hooks.iter_mut()).filter(|hook| hook.state != NOT_RUNNING) {

@@ -6,6 +6,7 @@
 //! - [`view`] combines the reports into the list of hosts that the API serves.
 
 mod activity;
+pub mod events;
 mod facts;
 mod failure;
 mod hook_source;
@@ -17,6 +18,7 @@ mod notices;
 pub mod own;
 pub mod phrases;
 mod redirect;
+pub mod restarts;
 pub mod table;
 pub mod view;
 
@@ -106,6 +108,24 @@ pub const NOT_RUNNING: &str = "not running";
 pub const DEAD: &str = "dead";
 
 pub const UP_TO_DATE: &str = "up to date";
+
+/// The states of a hook whose last attempt has failed.
+pub const FAILING: &str = "failing";
+pub const STOPPED: &str = "stopped";
+
+/// The start of the warning in the detail of an event hook that has had to skip changes.
+pub const SKIPPED: &str = "skipped changes";
+
+/// The state of a hook that a halted rollout keeps from a change. People see it as [`name_state`] names it.
+pub const HALTED: &str = "halted";
+
+/// Returns the word for the state of an item in any text for people.
+pub fn name_state(state: &str) -> &str {
+    if state == HALTED {
+        return crate::rollout::HookStage::Halted.name(None);
+    }
+    state
+}
 
 /// The state shown for a hook, service or other report entry if its process or host has not
 /// reported recently.
@@ -201,6 +221,12 @@ pub struct Item {
     /// The watched keys and the progress of a state hook. `None` for any other item.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub progress: Option<HookProgress>,
+    /// The watched keys and the recent runs of an event hook. Hosts of 0.8.0 omit it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub events: Option<events::EventProgress>,
+    /// The restarts of a state hook that takes no turns. Hosts of 0.8.0 omit it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restarts: Option<restarts::RestartLog>,
     /// The steps that a state hook is running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub activity: Option<Activity>,
@@ -229,6 +255,9 @@ pub struct TemplateUse {
 pub struct Items {
     pub hooks: Vec<Item>,
     pub services: Vec<Item>,
+    /// The announcers with `--ignore-drain`. Their keys are no instances, so nothing waits for them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub facts: Vec<Item>,
     pub locks: Vec<Item>,
     pub backups: Vec<Item>,
     /// The number of items that were dropped to keep the report within its size limit.
@@ -343,6 +372,15 @@ impl Item {
         item.with_key(key).with_detail(REMOVED)
     }
 
+    /// Returns whether this hook's last attempt has failed.
+    pub fn is_failing_hook(&self) -> bool {
+        self.state == FAILING || self.state == STOPPED
+    }
+
+    pub fn has_skipped_changes(&self) -> bool {
+        self.detail.contains(SKIPPED)
+    }
+
     fn is_removed_hook(&self) -> bool {
         self.state == NOT_RUNNING && self.detail == REMOVED
     }
@@ -367,10 +405,11 @@ impl Item {
     }
 
     pub fn describe(&self) -> String {
+        let state = name_state(&self.state);
         if self.detail.is_empty() {
-            self.state.clone()
+            state.to_owned()
         } else {
-            format!("{} ({})", self.state, self.detail)
+            format!("{state} ({})", self.detail)
         }
     }
 
@@ -425,11 +464,23 @@ impl Item {
         self.hooks_from.iter_mut().for_each(HookSource::bound);
         self.announcer.iter_mut().for_each(AnnouncerFacts::bound);
         self.progress.iter_mut().for_each(facts::bound_progress);
+        self.events
+            .iter_mut()
+            .for_each(events::EventProgress::bound);
+        self.restarts
+            .iter_mut()
+            .for_each(restarts::RestartLog::bound);
         self.activity.iter_mut().for_each(Activity::bound);
         self.failure.iter_mut().for_each(StepFailure::bound);
         self.removed_hooks.truncate(REMOVED_HOOKS_MAX);
         self.removed_hooks.iter_mut().for_each(RemovedHook::bound);
         self.notices.bound();
+    }
+
+    fn drop_runs(&mut self) {
+        if let Some(events) = &mut self.events {
+            events.recent.clear();
+        }
     }
 
     /// Marks the item's state as unknown, and raises its severity to at least `Level::Warning`.
@@ -465,6 +516,7 @@ impl Items {
         Self {
             hooks: Vec::new(),
             services: self.services.clone(),
+            facts: self.facts.clone(),
             locks: self.locks.clone(),
             backups: self.backups.clone(),
             omitted: self.omitted,
@@ -483,12 +535,13 @@ impl Items {
         lists.any(|(directory, names)| covers(directory) && !names.contains(&hook.name))
     }
 
-    fn lists_mut(&mut self) -> [&mut Vec<Item>; 4] {
+    fn lists_mut(&mut self) -> [&mut Vec<Item>; 5] {
         [
             &mut self.backups,
             &mut self.hooks,
             &mut self.services,
             &mut self.locks,
+            &mut self.facts,
         ]
     }
 
@@ -513,13 +566,14 @@ impl Items {
         }
     }
 
-    /// Removes the failures and the activity from every item, because their command output may contain
-    /// secrets.
+    /// Removes the failures, the runs and the activity from every item, because their command output
+    /// may contain secrets.
     pub(crate) fn remove_failures(&mut self) {
         for item in self.lists_mut().into_iter().flatten() {
             item.activity = None;
             item.failure = None;
             item.removed_hooks.clear();
+            item.drop_runs();
             if let Some(site) = item.site_mut() {
                 site.refused_diff = None;
             }
@@ -617,7 +671,7 @@ pub fn is_control(c: char) -> bool {
 }
 
 /// Formats seconds since 1970 as a time in UTC.
-pub(crate) fn format_time(seconds: u64) -> String {
+pub fn format_time(seconds: u64) -> String {
     let seconds = i64::try_from(seconds).unwrap_or_default();
     let time = Timestamp::from_second(seconds).unwrap_or_default();
     time.strftime("%F %TZ").to_string()

@@ -6,7 +6,9 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
+use super::events::EventProgress;
 use super::local::Statuses;
+use super::restarts::{ORDERS_MAX, RestartOrder};
 use super::table::SILENCE;
 use super::{
     Items, Level, Notices, Push, REFUSED_MAX, RefusedHost, Report, Role, UNKNOWN, digest, to_json,
@@ -20,6 +22,9 @@ const STARTING_FOR: Duration = Duration::from_secs(60);
 
 /// The retention of a refused client in reports. Unlike a worker, a client may retry only rarely.
 const CLIENT_REFUSAL_SHOWN_FOR: Duration = Duration::from_secs(60);
+
+/// The lifetime of an order that is not repeated. It covers the interval of a heartbeat, or of a hook's status.
+const ORDER_TTL: Duration = Duration::from_secs(5);
 
 /// The version of the on-disk format of [`Summary`].
 const FORMAT: u32 = 1;
@@ -45,6 +50,8 @@ struct ReporterState {
     /// The hosts that this member has turned away, whether they asked to enrol or to become
     /// standbys. Each is stored with the time of its last attempt.
     refused: BTreeMap<u64, (Instant, RefusedHost)>,
+    /// The orders of restarts, each with the time at which it was last received.
+    orders: BTreeMap<RestartOrder, Instant>,
     /// The callbacks to run when a status update from a local process changes the report. A
     /// callback is removed once it returns false.
     listeners: Vec<Box<dyn Fn() -> bool + Send>>,
@@ -81,6 +88,7 @@ impl Reporter {
                 earlier: Items::default(),
                 refusal: None,
                 refused: BTreeMap::new(),
+                orders: BTreeMap::new(),
                 listeners: Vec::new(),
                 cached: None,
             }),
@@ -132,6 +140,22 @@ impl Reporter {
             let oldest = refused.values().map(|(time, _)| *time).min();
             refused.retain(|_, (time, _)| Some(*time) != oldest);
         }
+    }
+
+    /// Keeps the order of a restart for a few seconds, so that hooks and workers can fetch it.
+    pub fn add_order(&self, order: RestartOrder) {
+        let has_room = self.list_orders().len() < ORDERS_MAX;
+        let orders = &mut self.state().orders;
+        if has_room || orders.contains_key(&order) {
+            orders.insert(order, Instant::now());
+        }
+    }
+
+    /// Lists the orders that have not expired.
+    pub fn list_orders(&self) -> Vec<RestartOrder> {
+        let orders = &mut self.state().orders;
+        orders.retain(|_, received| received.elapsed() < ORDER_TTL);
+        orders.keys().copied().collect()
     }
 
     pub fn report(&self) -> Report {
@@ -229,6 +253,7 @@ impl Reporter {
 /// a file whenever the result changes.
 pub fn summarize(mut items: Items) -> Vec<u8> {
     items.locks.clear();
+    items.facts.clear();
     items.omitted = 0;
     items.hook_names.clear();
     items.remove_failures();
@@ -247,6 +272,10 @@ pub fn summarize(mut items: Items) -> Vec<u8> {
                 ..progress.order
             },
             ..HookProgress::default()
+        });
+        item.events = item.events.take().map(|events| EventProgress {
+            scope: events.scope,
+            ..EventProgress::default()
         });
 
         if let Some(announcer) = &mut item.announcer {

@@ -256,6 +256,7 @@ impl Host {
             (Check::Hook, &self.items.hooks),
             (Check::Rollout, &self.rollouts),
             (Check::Service, &self.items.services),
+            (Check::Service, &self.items.facts),
             (Check::Lock, &self.items.locks),
             (Check::Backup, &self.items.backups),
         ];
@@ -336,6 +337,8 @@ impl Host {
         self.items.hook_names.clear();
         for hook in &mut self.items.hooks {
             hook.directory = None;
+            hook.events = None;
+            hook.restarts = None;
         }
         self.excuse_changing_services();
 
@@ -545,7 +548,7 @@ fn rate_participant(rollout: &ListedRollout, host: &ListedHost) -> (&'static str
     } else if is_down {
         ("service down", Level::Problem)
     } else if rollout.halt.is_some() && host.phase == Phase::Waiting {
-        ("halted", Level::Warning)
+        (super::HALTED, Level::Warning)
     } else {
         (host.phase.name(), Level::Ok)
     }

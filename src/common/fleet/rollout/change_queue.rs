@@ -29,12 +29,24 @@ pub struct QueuedJob {
 pub struct ChangeQueue {
     /// The open changes, oldest first.
     pub ahead: Vec<OpenChange>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unrecorded_write: Option<UnrecordedWrite>,
     /// The number of waiting jobs that share a prefix with the job, and reached the member first.
     pub earlier_jobs: usize,
     /// The ID of the last change of any keys. A job passes it as the `after` of its apply.
     pub last_change: Option<u64>,
     /// Whether `after` is checked when the log entry is applied. Only a cluster that is too old says no.
     pub is_exclusive: bool,
+}
+
+/// A write of an untracked key that hooks are still applying. It has no ID, because the history lacks it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct UnrecordedWrite {
+    /// The lowest index that those hooks have applied.
+    pub applied: u64,
+    /// Whether one of them is in a step that has its own time limit.
+    pub is_running: bool,
 }
 
 /// A change that is in progress, or that has failed and was neither undone nor corrected.

@@ -57,7 +57,9 @@ mod view;
 pub use baseline::{Baseline, EarlierHealth};
 pub use cause::{CauseKind, FailureCause, HealthResult, TurnStep};
 pub use change::{Change, FleetRequest, REASON_MAX, Refusal};
-pub use change_queue::{ChangeQueue, ChangeQueueQuery, OpenChange, OpenState, QueuedJob};
+pub use change_queue::{
+    ChangeQueue, ChangeQueueQuery, OpenChange, OpenState, QueuedJob, UnrecordedWrite,
+};
 pub use instances::{
     ListAnnounced, MinHealthy, is_same_service, matches_service_name, name_service, to_service_keys,
 };
@@ -76,7 +78,7 @@ pub use queue_status::{
     to_idle_interval,
 };
 pub use restart::{HostRestart, Restart, RestartRequest};
-pub use scope::KeyScope;
+pub use scope::{KeyScope, WholeChangeQuery};
 pub use step::{
     Cause, Condition, DrainCommand, HostStep, Obstacle, OperatorCommand, Phase, REBOOT_LOCK,
     Request, Response, RolloutStep, Verdict,

@@ -1,6 +1,7 @@
 //! The outcome of a key change: whether the hooks have applied it. These types are used both in the
 //! replicated state and in API responses.
 
+use std::collections::BTreeSet;
 use std::ops::Not;
 
 use serde::{Deserialize, Serialize};
@@ -113,12 +114,13 @@ pub struct HookResult {
     #[serde(flatten)]
     pub group: Group,
     pub stage: HookStage,
-    /// The host's rollout phase, if the hook uses a rollout. After a failure, it shows the state of the rollback.
+    /// The host's rollout phase, if the hook uses a rollout. After a failure, it shows the state of the
+    /// rollback, and a query about one change then has it for any hook.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub phase: Option<Phase>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// Whether the change has altered the host. Known only for a site's hook that has applied it.
+    /// Whether the change has altered the host. Known only for a hook that has applied it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub changed: Option<bool>,
 }
@@ -153,6 +155,10 @@ pub struct ChangeProgress {
     /// If the query is about one change, only the keys of that change are considered. A prefix that
     /// contains none of these keys is not listed.
     pub unwatched: Vec<String>,
+    /// The queried prefixes that no hook watches as a key, although a hook watches keys below them.
+    /// Empty if the query is about one change.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub watched_below: Vec<String>,
     /// The IDs of the changes in progress below the queried prefixes, oldest first. Empty if the
     /// query is about one change instead of prefixes.
     pub in_progress: Vec<u64>,
@@ -184,6 +190,12 @@ pub struct ChangeProgress {
     /// Whether a host that has applied the undo has not yet reported its leftovers.
     #[serde(skip_serializing_if = "Not::not")]
     pub awaits_leftovers: bool,
+    /// Whether a host that has applied the queried change has not yet reported what it has done.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub awaits_effects: bool,
+    /// The hosts that have applied the queried change, but on which a unit of the hook had then crashed.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub crashed_on: BTreeSet<String>,
 }
 
 /// A path that an undo has neither removed nor restored.
@@ -272,6 +284,26 @@ impl ChangeOutcome {
 }
 
 impl HookStage {
+    /// Returns the word for a host at this stage, which all views share. After a failure, `phase`
+    /// says what has become of the host's files.
+    pub fn name(self, phase: Option<Phase>) -> &'static str {
+        match (self, phase) {
+            (Self::Failed | Self::RollingBack, Some(phase)) if phase.is_failure() => phase.name(),
+            (Self::Waiting, _) => "waiting",
+            (Self::Changing, _) => "changing",
+            (Self::Observing, _) => "unhealthy",
+            (Self::RollingBack, _) => "rolling back",
+            (Self::Applied, _) => "applied",
+            (Self::Failed, _) => "failed",
+            (Self::Halted, _) => "not changed",
+            (Self::Unable, _) => "cannot begin",
+            (Self::Drained, _) => "drained",
+            (Self::Silent, _) => "silent",
+            (Self::Removed, _) => "removed",
+            (Self::Unchecked, _) => "not checked",
+        }
+    }
+
     /// Returns whether the hook is still waiting for the change or working on it, which includes
     /// rolling it back.
     pub fn is_pending(self) -> bool {

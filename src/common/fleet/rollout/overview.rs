@@ -128,6 +128,10 @@ pub struct ListedHalt {
     /// Whether an undo of the latest suspected change is no remedy.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_undo_futile: bool,
+    /// The first of several failed changes of the same keys, if the latest suspected change is the last of them. The
+    /// values before it are the last good ones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_failed: Option<u64>,
 }
 
 /// A host's status in a rollout. `index` (a store index) and `state` (a digest) identify the
@@ -241,6 +245,15 @@ impl ListedHalt {
             return None;
         }
         self.find_latest_suspect()
+    }
+
+    /// Returns the purpose and the command that lead to the last good values, if an undo would restore failed ones.
+    pub fn advise_last_good(&self) -> Option<(String, String)> {
+        let id = self.first_failed?;
+        Some((
+            format!("to go back, write the last good values, which change {id} has replaced"),
+            format!("etcdctl history --show {id}"),
+        ))
     }
 
     /// Returns the latest suspected change. An earlier one may have values that were replaced

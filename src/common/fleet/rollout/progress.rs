@@ -5,6 +5,7 @@ use std::ops::Not;
 
 use serde::{Deserialize, Serialize};
 
+use super::Phase;
 use super::order::HookOrder;
 use super::scope::KeyScope;
 use super::state::FollowerName;
@@ -52,11 +53,18 @@ pub struct HookProgress {
     pub is_edited: bool,
     #[serde(skip_serializing_if = "HookOrder::is_default")]
     pub order: HookOrder,
-    /// The store index of the last keys for which a site's hook wrote a path, or ran `prepare` or
-    /// its command. Requested restarts and repairs of drift do not count. It is 0 if the hook has never
-    /// acted, and `None` if that is unknown.
+    /// The store index of the last keys for which the hook wrote a path, or ran `prepare` or its command.
+    /// For a site's hook, requested restarts and repairs of drift do not count. It is 0 if the hook has
+    /// never acted, and `None` if that is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub acted_at: Option<u64>,
+    /// A unit of a hand-written hook that did not run once the hook had acted at `acted_at`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub down_unit: Option<DownUnit>,
+    /// The last failure that has left the host with its earlier files. Unlike `failure`, it outlasts
+    /// an undo. A hook with `rollout` says this in its steps instead.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub harmless_failure: Option<HarmlessFailure>,
     /// The store index of the last keys for which the running hook has replaced its announcer, as for a new `health`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reannounced_at: Option<u64>,
@@ -84,6 +92,23 @@ impl HookProgress {
     pub fn is_of_former_cluster(&self) -> bool {
         self.cluster.is_some() && self.acted_at.is_none()
     }
+}
+
+/// A unit that a hook restarts or reloads, and that does not run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct DownUnit {
+    pub name: String,
+    /// Whether the unit has failed. Otherwise it was stopped on purpose.
+    pub has_crashed: bool,
+}
+
+/// A failed attempt that was rolled back, or that was rejected before any file changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HarmlessFailure {
+    /// The store index of the keys that have failed.
+    pub index: u64,
+    pub phase: Phase,
 }
 
 /// A hook's consecutive failed attempts to apply its keys.

@@ -14,6 +14,17 @@ pub struct KeyScope {
     pub recursive: bool,
 }
 
+/// A hook's question whether it may skip its `wait`, because a whole change has written its keys:
+/// an apply, an undo, or a single key whose writer waits.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct WholeChangeQuery {
+    pub scope: KeyScope,
+    /// The index up to which the hook needs no answer.
+    pub after: u64,
+    /// The index up to which the hook has received the changes.
+    pub until: u64,
+}
+
 impl KeyScope {
     /// Returns the scope of `key` alone.
     pub fn of_key(api: Api, key: &str) -> Self {

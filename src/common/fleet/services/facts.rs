@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::view::Version;
 use crate::report::{Drift, HealthRedirect};
 use crate::rollout::presence::AnnouncerState;
-use crate::rollout::{HookStage, ListedRollout};
+use crate::rollout::{HookStage, ListedRollout, Phase};
 
 /// A service of a site, or the hand-written hooks and the announcements that share a name.
 #[derive(Clone, Debug, Default)]
@@ -69,6 +69,7 @@ pub enum Contact {
 #[derive(Clone, Debug)]
 pub struct HookState {
     pub stage: HookStage,
+    pub phase: Option<Phase>,
     pub reason: Option<String>,
     /// The store index of the keys that last passed, or 0.
     pub applied: u64,

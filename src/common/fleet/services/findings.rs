@@ -134,6 +134,8 @@ fn explain_halt(service: &ServiceFacts, rollout: &ListedRollout, halt: &ListedHa
             "to apply a version of the site that works",
             Advice::APPLY.to_owned(),
         );
+    } else if let Some((purpose, command)) = halt.advise_last_good() {
+        finding = finding.advise(&purpose, command);
     }
     finding.advise_details(&halt.host).advise(
         "to try the same values again after a repair",

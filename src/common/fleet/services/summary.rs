@@ -61,7 +61,7 @@ fn use_site_names(site: &str, finding: &mut Finding) {
 
 fn list_service(service: &ServiceFacts, level: Level) -> ListedService {
     let hosts = service.hosts.iter().map(|(name, host)| {
-        let (state, level) = describe_condition(host.rate());
+        let (state, level) = describe_host(host);
         ServiceHost {
             name: name.clone(),
             state: state.to_owned(),
@@ -112,6 +112,20 @@ fn name_state(service: &ServiceFacts) -> &'static str {
         _ if is_paused => "paused",
         Some(worst) if *worst >= Condition::Waiting => "changing",
         Some(worst) => describe_condition(*worst).0,
+    }
+}
+
+/// Names the state of a host. One that lacks a change gets the same word as in its rollout.
+fn describe_host(host: &HostFacts) -> (&'static str, Level) {
+    let condition = host.rate();
+    let (state, level) = describe_condition(condition);
+
+    let lacks_change = matches!(condition, Condition::Failed | Condition::Waiting);
+    match &host.hook {
+        Some(hook) if lacks_change && host.rate_hook() == Some(condition) => {
+            (hook.stage.name(hook.phase), level)
+        }
+        Some(_) | None => (state, level),
     }
 }
 

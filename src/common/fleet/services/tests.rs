@@ -9,7 +9,7 @@ use super::summarize;
 use super::view::{ServiceView, Version};
 use crate::report::Level;
 use crate::rollout::presence::AnnouncerState;
-use crate::rollout::{HookStage, ListedRollout};
+use crate::rollout::{HookStage, ListedRollout, Phase};
 
 /// Returns a change that takes the store from the index `10 * id` to the next one.
 fn change(id: u64, undoes: Option<u64>) -> ChangeFacts {
@@ -26,6 +26,7 @@ fn change(id: u64, undoes: Option<u64>) -> ChangeFacts {
 fn hook(stage: HookStage, applied: u64) -> HookState {
     HookState {
         stage,
+        phase: None,
         reason: None,
         applied,
         altered_at: None,
@@ -121,7 +122,24 @@ fn health_needs_a_current_report_a_passing_check_and_the_key() {
         ),
         (
             shop(|host| host.hook = Some(hook(HookStage::Unable, 11))),
+            "degraded 2/2 cannot begin",
+        ),
+        (
+            shop(|host| host.hook = Some(hook(HookStage::Failed, 11))),
             "degraded 2/2 failed",
+        ),
+        (
+            shop(|host| {
+                host.hook = Some(HookState {
+                    phase: Some(Phase::RolledBack),
+                    ..hook(HookStage::Failed, 11)
+                });
+            }),
+            "degraded 2/2 rolled back",
+        ),
+        (
+            shop(|host| host.hook = Some(hook(HookStage::Halted, 11))),
+            "changing 2/2 not changed",
         ),
         (shop(|host| host.is_leaving = true), "changing 1/1 leaving"),
     ] {

@@ -199,5 +199,6 @@ fn list_halt(group: &Group, halt: &Halt) -> ListedHalt {
         is_output_withheld: false,
         suspects: None,
         is_undo_futile: false,
+        first_failed: None,
     }
 }

@@ -106,16 +106,6 @@ impl HookEvidence {
         self.commands = Some(present.commands.clone());
         self.note_checks(present);
 
-        // A change that needed the earlier limits is no evidence for the shorter ones.
-        let is_too_slow = |took: Durations| {
-            took.command > present.limits.command
-                || took.startup > present.limits.verify
-                || took.verify > present.limits.verify
-        };
-        if self.defers_limits(present.limits) && durations.is_some_and(is_too_slow) {
-            return;
-        }
-
         if present.rolls_back && durations.is_some() {
             self.limits = Some(present.limits);
             self.durations = durations;
@@ -139,12 +129,6 @@ impl HookEvidence {
     /// Returns whether an edit has made a time limit shorter than its step took in the last change.
     pub fn has_doubtful_limit(&self, present: &Definition) -> bool {
         self.durations.is_some() && self.find_limit_test(present) != UntriedSteps::None
-    }
-
-    /// Returns whether changes keep the earlier time limits, because no measurement shows that the
-    /// shorter `configured` limits can be met.
-    pub fn defers_limits(&self, configured: Limits) -> bool {
-        self.durations.is_none() && self.to_rollback_limits(configured) != configured
     }
 
     /// Returns the steps that show whether shortened time limits can be met. A limit that the last
@@ -273,25 +257,6 @@ mod tests {
 
             evidence.note_rollback(&edited);
             assert_eq!(evidence.has_untried_commands(&edited), stays_untried);
-        }
-    }
-
-    #[test]
-    fn an_unmeasured_limit_is_deferred_until_a_change_has_met_it() {
-        let first = define("old", "old", 30, 20).limits;
-
-        for (command, verify, stays_deferred) in [(4, 20, true), (30, 7, true), (6, 9, false)] {
-            let edited = define("old", "old", command, verify);
-            assert!(!pass().defers_limits(edited.limits));
-
-            let mut evidence = HookEvidence::default();
-            evidence.complete(&edited, first);
-            assert!(!evidence.defers_limits(first));
-            assert!(evidence.defers_limits(edited.limits));
-            assert_ne!(evidence.find_limit_test(&edited), UntriedSteps::Command);
-
-            evidence.note_change(&edited, pass().durations);
-            assert_eq!(evidence.defers_limits(edited.limits), stays_deferred);
         }
     }
 }

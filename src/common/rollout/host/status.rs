@@ -22,7 +22,7 @@ impl fmt::Display for Status {
         match self {
             Self::UpToDate => f.write_str("up to date"),
             Self::Changing => f.write_str("changing"),
-            Self::Waiting(halt @ Obstacle::Halted { .. }) => write!(f, "halted: {halt}"),
+            Self::Waiting(halt @ Obstacle::Halted { .. }) => write!(f, "not changed: {halt}"),
             Self::Waiting(obstacle) => write!(f, "waiting for its turn: {obstacle}"),
             Self::Unreachable(error) => write!(f, "cannot take its turn: {error}"),
             Self::Rejected(reason) => write!(f, "nothing was changed: {reason}"),

@@ -23,7 +23,7 @@ pub enum ChangeVerdict {
 /// The reason why the keys are not in force on all hosts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ChangeFault {
-    /// The change that decides the job has failed, was superseded, or has not ended in time.
+    /// The change that decides the job has failed, was superseded, has not ended in time, or has left a unit crashed.
     Change(u64),
     /// The hosts have finished, but the change `by` has undone the awaited change.
     Undone {
@@ -64,7 +64,10 @@ pub(super) fn judge_change(id: u64, progress: &ChangeProgress) -> ChangeVerdict 
         Some(ChangeOutcome::InProgress) => {
             ChangeVerdict::Waiting(Question::Change(id, ChangeRole::Own))
         }
-        Some(ChangeOutcome::Succeeded) => ChangeVerdict::InForce,
+        Some(ChangeOutcome::Succeeded) if progress.crashed_on.is_empty() => ChangeVerdict::InForce,
+        Some(ChangeOutcome::Succeeded) => {
+            ChangeVerdict::InForceExcept(progress.crashed_on.clone(), ChangeFault::Change(id))
+        }
         Some(ChangeOutcome::Failed { suspects, .. }) => {
             let is_suspect = suspects.contains(&Suspect::Change { id });
             match find_faulty_hosts(progress) {

@@ -46,7 +46,7 @@ pub enum Goal {
 pub enum Question {
     /// The hooks' progress with this change.
     Change(u64, ChangeRole),
-    /// The paths that this undo has left behind.
+    /// What this change has left behind according to the reports: its effects, and the paths of an undo.
     Leftovers(u64),
     /// The overlap of this change with the keys of the file that the job has left as they were.
     Overlap(u64),

@@ -225,6 +225,12 @@ impl JobObservations {
         self.instances = Some(view);
     }
 
+    /// Returns whether a later write has replaced a value of the job's file.
+    pub fn has_replaced_value(&self) -> bool {
+        let values = self.values.as_ref();
+        values.is_some_and(|(differing, _)| !differing.is_empty())
+    }
+
     /// Returns the last view of the awaited instances.
     pub fn instances(&self) -> Option<&ServiceView> {
         self.instances.as_ref()

@@ -102,7 +102,12 @@ fn find_decisive(seen: &JobObservations) -> Result<Option<(u64, &ChangeProgress)
 
 fn check_change(seen: &JobObservations, id: u64, progress: &ChangeProgress) -> RuleResult {
     let leftovers = Question::Leftovers(id);
-    if progress.awaits_leftovers && seen.measure_wait(leftovers) < LEFTOVERS_TIMEOUT {
+    let waited = seen.measure_wait(leftovers);
+    if progress.awaits_leftovers && waited < LEFTOVERS_TIMEOUT {
+        return Err(leftovers.into());
+    }
+    let has_succeeded = progress.outcome == Some(ChangeOutcome::Succeeded);
+    if has_succeeded && progress.awaits_effects && waited < EFFECTS_TIMEOUT {
         return Err(leftovers.into());
     }
 

@@ -83,6 +83,25 @@ pub async fn open_duplex(
     ))
 }
 
+/// Opens a connection as [`open_duplex`] does, for HTTP/2.
+pub async fn open_for_http2(
+    to: &Address,
+    tls: &Connector,
+    options: ConnectOptions,
+) -> Result<Box<dyn Duplex>, ConnectError> {
+    let tls = tls.for_http2();
+    if to.is_socket() {
+        return open_duplex(to, &tls, options).await;
+    }
+
+    let stream = connect_tcp(to, options).await?;
+    // The kernel sends no keepalive probes while data is unacknowledged. Without this limit, one request on a dead
+    // connection would keep the streams that share it waiting for many minutes.
+    let silence_max = options.keepalive.map(|time| time * (KEEPALIVE_PROBES + 1));
+    let _ = SockRef::from(&stream).set_tcp_user_timeout(silence_max);
+    Ok(Box::new(start_tls(to, &tls, stream).await?))
+}
+
 /// Opens a connection to `to`, a unix socket or a host, with TLS by `tls` if its URL is `https`.
 ///
 /// # Errors

@@ -31,6 +31,9 @@ pub enum TlsError {
     Other(String),
 }
 
+/// The end of the text of the alert by which a server refuses the offered version of HTTP.
+pub const NO_COMMON_PROTOCOL: &str = ": it does not speak the offered version of HTTP";
+
 const UNKNOWN_CA: &str = "it is signed by an unknown CA";
 
 /// The expiry that has failed a handshake. A relaying member passes it on to `doctor`.
@@ -208,6 +211,7 @@ fn classify_alert(alert: AlertDescription) -> TlsError {
                 ": no version, cipher suite or key type in common, or it requires a client certificate",
             ));
         }
+        A::NoApplicationProtocol => return TlsError::Alert(NO_COMMON_PROTOCOL.to_owned()),
         other => return TlsError::Alert(format!(" with alert {}", u8::from(other))),
     };
     TlsError::Rejected(reason)

@@ -29,7 +29,9 @@ mod validity;
 pub mod watch;
 
 pub use certificate::{common_name, is_for_name};
-pub use connect::{ConnectError, ConnectOptions, Duplex, connect, connect_tcp, open_duplex};
+pub use connect::{
+    ConnectError, ConnectOptions, Duplex, connect, connect_tcp, open_duplex, open_for_http2,
+};
 pub use guarded::Guarded;
 pub use proxy::ProxyRule;
 pub use race::staggered_race;

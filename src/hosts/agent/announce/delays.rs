@@ -37,6 +37,8 @@ pub(super) enum AnnouncerKind {
     DelayedBackend,
     /// The announcer of a site's service that has no `port`, and no stop delay of its own.
     Portless,
+    /// An announcer with `--ignore-drain`, which waits for nobody.
+    Fact,
 }
 
 /// Two waits that run at the same time.

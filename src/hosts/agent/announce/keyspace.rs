@@ -135,7 +135,7 @@ pub(super) trait Keyspace<'a>: Sized {
     async fn release(&mut self);
 
     /// Watches for a removal of the key after this announcer's last read or write. The future
-    /// yields true when the key is removed, and false if the watch fails.
+    /// yields true when the key may have been removed, and false if the watch fails.
     fn removal(&self) -> impl Future<Output = bool> + 'a;
 
     /// Returns the cluster id and store index seen at the last read or write of the key.

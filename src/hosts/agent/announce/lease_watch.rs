@@ -25,7 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A watch on the local files with which hooks keep one service unannounced during a change.
 pub(super) struct LeaseWatch<'a> {
     /// The directory in which a hook writes a file to suspend a service's announcement. `None` on a
-    /// host without a daemon.
+    /// host without a daemon, and for a key that is no instance.
     directory: Option<PathBuf>,
     entry: Entry<'a>,
     unit: Option<&'a str>,

@@ -97,6 +97,8 @@ pub struct Service<'a> {
     /// Whether other instances can replace this instance. `None` lets the cluster infer it.
     pub redundant: Option<bool>,
     pub is_ephemeral: bool,
+    /// Whether the key is a fact about the host instead of an instance, so that turns ignore it.
+    pub is_fact: bool,
     /// Whether the stop delay is that of a site's generated unit, and not an operator's.
     pub has_default_delay: bool,
     /// Whether the announcer may fail over to members that are not among its endpoints.
@@ -116,9 +118,13 @@ impl<'a> Service<'a> {
     ) -> Result<(), oxetcd_client::v3::Error> {
         let entry = self.entry;
         let has_generated_check = self.check.as_ref().is_some_and(Check::is_generated);
-        let kind = AnnouncerKind::of(entry, has_generated_check, self.has_default_delay);
+        let kind = if self.is_fact {
+            AnnouncerKind::Fact
+        } else {
+            AnnouncerKind::of(entry, has_generated_check, self.has_default_delay)
+        };
 
-        if kind != AnnouncerKind::HandWritten {
+        if !matches!(kind, AnnouncerKind::HandWritten | AnnouncerKind::Fact) {
             rely_on_renewals(client);
         }
 
@@ -127,10 +133,15 @@ impl<'a> Service<'a> {
         if kind == AnnouncerKind::Portless {
             reported.stop_delay = Duration::ZERO;
         }
-        let status = &AnnouncerStatus::new(publisher, reported, self.to_facts());
+        let status = &AnnouncerStatus::new(publisher, reported, self.to_facts(), kind);
 
         let settling = &Settling::new(client, entry, kind, status);
-        let leases = &LeaseWatch::new(withhold::find_directory(client), entry, self.unit);
+        let lease_directory = if self.is_fact {
+            None
+        } else {
+            withhold::find_directory(client)
+        };
+        let leases = &LeaseWatch::new(lease_directory, entry, self.unit);
         let parts = AnnouncerParts {
             client,
             may_leave_endpoints: self.may_leave_endpoints,
@@ -206,9 +217,15 @@ impl<'a> Service<'a> {
             }
         };
 
+        // A site's check follows the unit by itself.
+        let is_unit_checked = self.check.as_ref().is_some_and(Check::is_generated);
+        let watches_unit = self.unit.is_some() && !is_unit_checked;
+
         let controlling = async {
+            let unit = self.unit.unwrap_or_default();
             tokio::select! {
                 _ = signals.next() => {}
+                () = Box::pin(stop::wait_for_unpropagated_end(unit)), if watches_unit => {}
                 () = self.monitor(&input, parts) => {}
             }
 

@@ -87,6 +87,10 @@ impl<'a> Settling<'a> {
     /// Starts waiting for load balancers to catch up after the announced key was written or
     /// removed. `index` is the store index or revision of that change. Replaces any earlier wait.
     pub(super) fn begin(&self, transition: Transition, index: u64) {
+        if self.kind == AnnouncerKind::Fact {
+            return;
+        }
+
         let made_at = Instant::now();
         self.follower_wait_started.set(made_at);
         self.is_confirmed.set(false);

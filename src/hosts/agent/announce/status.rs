@@ -7,12 +7,14 @@ use oxetcd_client::report::Publisher;
 use oxetcd_fleet::report::{AnnouncerFacts, CUT_OFF, Item, Items, Level, PendingFollower};
 use oxetcd_system::host::{stderr, systemd};
 
+use super::delays::AnnouncerKind;
 use super::health::CheckedHealth;
 use super::keyspace::Entry;
 
 /// An announcer's status, shared by its concurrent tasks, such as the health check.
 pub(super) struct AnnouncerStatus<'a> {
     publisher: &'a Publisher,
+    kind: AnnouncerKind,
     item: RefCell<Item>,
     /// The status line, without the "waiting for ..." suffix.
     line: RefCell<String>,
@@ -21,7 +23,12 @@ pub(super) struct AnnouncerStatus<'a> {
 impl<'a> AnnouncerStatus<'a> {
     /// Creates the status of a starting announcer. If its key is below `/services/NAME`, the status
     /// shows the service as `NAME`.
-    pub(super) fn new(publisher: &'a Publisher, entry: Entry<'_>, facts: AnnouncerFacts) -> Self {
+    pub(super) fn new(
+        publisher: &'a Publisher,
+        entry: Entry<'_>,
+        facts: AnnouncerFacts,
+        kind: AnnouncerKind,
+    ) -> Self {
         let below = entry
             .key
             .strip_prefix("/services/")
@@ -36,6 +43,7 @@ impl<'a> AnnouncerStatus<'a> {
         };
         Self {
             publisher,
+            kind,
             item: RefCell::new(item),
             line: RefCell::default(),
         }
@@ -126,10 +134,14 @@ impl<'a> AnnouncerStatus<'a> {
         // is unreachable. That flag blocks a reboot, and would do so for the whole outage.
         let mut item = self.item.borrow().clone();
         item.is_settling &= item.state != CUT_OFF;
-        self.publisher.set(Items {
-            services: vec![item],
-            ..Items::default()
-        });
+
+        let mut items = Items::default();
+        if self.kind == AnnouncerKind::Fact {
+            items.facts.push(item);
+        } else {
+            items.services.push(item);
+        }
+        self.publisher.set(items);
     }
 }
 

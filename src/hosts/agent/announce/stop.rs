@@ -6,14 +6,16 @@
 //! the service is still active. After a crash or an exit, the service is already inactive.
 
 use std::collections::BTreeSet;
+use std::future::pending;
 use std::time::Duration;
 
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use oxetcd_fleet::report::StopCause;
 use oxetcd_system::host::cgroups::ControlGroups;
 use oxetcd_system::host::procfs::SELF;
 
+use crate::health::HealthTracker;
 use crate::systemd::{Job, UnitState, list_jobs};
 
 /// The timeout for asking systemd why the announcer is stopping. It is short, because the query
@@ -33,6 +35,27 @@ pub(super) async fn find_cause(service: Option<&str>) -> Option<StopCause> {
         classify(announcer, service, &jobs, UnitState::query).await
     };
     timeout(INQUIRY_TIMEOUT, inquiry).await.ok()?
+}
+
+/// Waits until `service` has crashed or exited, if this process is its announce unit, and systemd is too old to stop
+/// that unit then. Never returns otherwise.
+pub(super) async fn wait_for_unpropagated_end(service: &str) {
+    let cgroups = ControlGroups::read(SELF);
+    let own_unit = cgroups.find_system_service().unwrap_or_default();
+    if !own_unit.starts_with("etcd-announce@") {
+        return pending().await;
+    }
+
+    let mut tracker = HealthTracker::default();
+    while tracker.observe(&[service.to_owned()]).await.is_err() {
+        sleep(INQUIRY_TIMEOUT).await;
+    }
+    if tracker.can_propagate_stop(service) {
+        // Close the connection to systemd, which an idle announcer does not need.
+        drop(tracker);
+        return pending().await;
+    }
+    tracker.wait_for_end(service).await;
 }
 
 /// Determines why systemd is stopping the unit `announcer`. `query` returns the state of a unit.

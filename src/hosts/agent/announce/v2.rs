@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use oxetcd_client::v3::is_etcd_3;
 use oxetcd_client::watch::{Watch, WatchEvent, WatchSubject};
 use oxetcd_client::{Answer, Client, Delete, Get, Node, Put, Request};
 
@@ -31,9 +32,11 @@ pub(super) struct Key<'a> {
     client: Arc<Client>,
     entry: Entry<'a>,
     written: Written,
-    /// Whether the server that stored the key supports TTL refreshes. On etcd 0.4, a refresh
-    /// request would erase the key's value.
+    /// Whether the server that stored the key supports TTL refreshes. Before etcd 3, a refresh
+    /// request may erase the key's value.
     can_refresh: bool,
+    /// Whether the last server that responded is oxetcd.
+    is_oxetcd: bool,
     /// The key's `modifiedIndex` at the last read or write. `None` if the announcer's user lacks
     /// permission to read the key.
     modified_index: Option<u64>,
@@ -74,6 +77,18 @@ impl Key<'_> {
         Ok(node)
     }
 
+    /// Records whether the sender of a response supports TTL refreshes, which wake no watcher.
+    async fn note_server(&mut self, response: &Answer) {
+        self.is_oxetcd = response.is_oxetcd;
+        if response.is_oxetcd {
+            self.can_refresh = true;
+        } else if !self.can_refresh {
+            // After a failure, the next renewal writes the key, and asks again.
+            let version = self.send(&Request::page("/version"), &[NOT_FOUND]).await;
+            self.can_refresh = version.is_ok_and(|version| is_etcd_3(&version.body));
+        }
+    }
+
     /// Returns the `prevValue` condition for this announcer's requests. It makes a request fail if
     /// another process has written a different value to the key.
     ///
@@ -90,6 +105,7 @@ impl<'a> Keyspace<'a> for Key<'a> {
             entry,
             written: Written::Never,
             can_refresh: false,
+            is_oxetcd: false,
             modified_index: None,
             index: 0,
             changed_at: 0,
@@ -120,7 +136,7 @@ impl<'a> Keyspace<'a> for Key<'a> {
         }
 
         let node = self.record_indices(&response)?;
-        self.can_refresh = response.is_oxetcd;
+        self.note_server(&response).await;
         if node.dir || node.value.unwrap_or_default() != self.entry.value {
             let is_permanent = !node.dir && node.ttl.is_none();
             return Ok(if is_permanent {
@@ -153,7 +169,7 @@ impl<'a> Keyspace<'a> for Key<'a> {
         let response = self.send(&set.request(self.entry.key), &[]).await?;
 
         self.written = Written::At(self.record_indices(&response)?.created_index);
-        self.can_refresh = response.is_oxetcd;
+        self.note_server(&response).await;
         self.shared_write = None;
         Ok(())
     }
@@ -190,7 +206,7 @@ impl<'a> Keyspace<'a> for Key<'a> {
     }
 
     fn own_index(&self) -> Option<u64> {
-        if self.can_refresh {
+        if self.can_refresh && self.is_oxetcd {
             self.modified_index
         } else {
             None

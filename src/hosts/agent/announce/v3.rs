@@ -195,12 +195,14 @@ impl<'a> Keyspace<'a> for Key<'a> {
         };
         let mut watch = Watch::start(Arc::clone(&self.client), request);
         async move {
-            while let Ok(event) = watch.next().await {
-                if matches!(event, WatchEvent::Events(_)) {
-                    return true;
+            loop {
+                match watch.next().await {
+                    Ok(WatchEvent::Events(_)) => return true,
+                    Ok(_) => {}
+                    // A compaction may have hidden the removal.
+                    Err(error) => return error.is_compacted(),
                 }
             }
-            false
         }
     }
 

@@ -111,6 +111,13 @@ impl HealthTracker {
         Some(HealthFault::Crash(self.last_crash.take()?.unit))
     }
 
+    /// Returns whether systemd, which has reported the observed `unit`, supports `StopPropagatedFrom=`.
+    pub(crate) fn can_propagate_stop(&self, unit: &str) -> bool {
+        self.daemons
+            .get(unit)
+            .is_some_and(|known| known.can_propagate_stop)
+    }
+
     /// Waits until the observed run of `unit` has ended, unless systemd would stop its announcer then.
     pub(crate) async fn wait_for_end(&mut self, unit: &str) {
         let started_at = match self.daemons.get(unit) {

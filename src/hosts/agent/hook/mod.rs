@@ -34,7 +34,7 @@ mod service;
 mod state_hook;
 pub mod status;
 
-pub use super::inherit::{DEFAULT_API, export_variables, use_own_api};
+pub use super::inherit::{API, DEFAULT_API, export_variables, use_own_api};
 
 pub use event_hook::listing::list_changes;
 pub use event_hook::run::RunError;
@@ -47,11 +47,12 @@ pub use plan::{HookPlan, OnFailure, Plan, Rules};
 pub use process::command::CommandSpec;
 pub use process::open_files::raise_open_files;
 pub use process::shutdown::Shutdown;
-pub use record::state_file::request_retry;
+pub use record::state_file::{FileWrite, request_retry};
+pub use record::writes::list_files;
 pub use render::checkout::{CheckoutError, CheckoutHook};
 pub use render::installed::{check_templates, guess_type_mistakes};
 pub use render::secrecy::SecretTemplates;
-pub use render::secret_files::{SECRETS_PREFIX, is_public_pem};
+pub use render::secret_files::{SECRETS_PREFIX, fetch_marks, is_marked, is_public_pem};
 pub use service::removal::list_leftovers;
 pub use service::set::HookSet;
 pub use service::{file_report, run_hooks, run_watch};

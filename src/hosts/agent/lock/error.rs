@@ -28,6 +28,10 @@ pub enum LockError {
     Drained(String),
     #[error("{0}")]
     DrainUnknown(String),
+    #[error(
+        "the job has succeeded, but another host may repeat it, because that is not recorded: {0}"
+    )]
+    Unrecorded(Box<LockError>),
 }
 
 fn describe_renewal(failure: Option<&Error>) -> String {

@@ -5,6 +5,7 @@
 //!
 //! - `queue` maintains this process's key.
 //! - `holder` runs the command.
+//! - `success` records when the command last succeeded.
 //! - `rival` and `tie` make v2 and v3 locks of the same name mutually exclusive, including locks
 //!   taken by etcd's `lock` command.
 
@@ -14,6 +15,7 @@ mod holder;
 mod queue;
 mod rival;
 mod signals;
+mod success;
 mod terminal;
 mod tie;
 
@@ -26,6 +28,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use oxetcd_base::api::Api;
+use oxetcd_base::util::escape::escape_controls;
 use oxetcd_client::Client;
 use oxetcd_client::report::Publisher;
 use oxetcd_fleet::report::{DRAINED, HOLDING, Item, Items, Level};
@@ -58,6 +61,8 @@ pub struct Job<'a> {
     pub key: &'a str,
     pub ttl: u64,
     pub words: &'a [OsString],
+    /// The time after a success of the job, on any host, during which it is skipped.
+    pub once_within: Option<Duration>,
     pub publisher: &'a Publisher,
     pub drain: &'a DrainWatch,
 }
@@ -116,7 +121,9 @@ impl Job<'_> {
             Ok(true) => {
                 report(&format!("holding {key}"));
                 publish(self.publisher, key, HOLDING, Level::Ok);
-                self.run_command(&mut node, signals).await.map(Some)
+                Box::pin(self.run_if_due(&mut node, signals))
+                    .await
+                    .map(Some)
             }
             Ok(false) => Ok(None),
             Err(ended) => ended,
@@ -124,6 +131,44 @@ impl Job<'_> {
 
         node.release().await;
         result
+    }
+
+    /// Runs the command, unless it has succeeded within `once_within`, and returns the exit code.
+    async fn run_if_due(
+        &self,
+        node: &mut QueueNode<'_>,
+        signals: &mut Signals,
+    ) -> Result<i32, LockError> {
+        let Some(period) = self.once_within else {
+            return self.run_command(node, signals).await;
+        };
+
+        let latest = tokio::select! {
+            latest = success::read(self.client, self.key) => latest?,
+            lost = node.keep() => return Err(lost),
+            signal = signals.next() => return Ok(CODE_SIGNALLED + signal as i32),
+        };
+        if let Some(latest) = latest.filter(|latest| latest.age < period) {
+            let (host, seconds) = (escape_controls(&latest.host), latest.age.as_secs());
+            stderr::line(format_args!(
+                "etcdctl: skipping the job of {}, which succeeded on {host} {seconds} s ago",
+                self.key
+            ));
+            return Ok(0);
+        }
+
+        // A job that exits with 0 after a request to stop has not finished its work.
+        let code = self.run_command(node, signals).await?;
+        if code != 0 || signals.is_terminating {
+            return Ok(code);
+        }
+
+        let recorded = tokio::select! {
+            recorded = success::record(self.client, self.key) => recorded.map_err(LockError::from),
+            lost = node.keep() => Err(lost),
+        };
+        recorded.map_err(|cause| LockError::Unrecorded(Box::new(cause)))?;
+        Ok(0)
     }
 
     /// Runs the command while `node` holds the lock, and returns its exit code.

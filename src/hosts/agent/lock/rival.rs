@@ -271,7 +271,7 @@ async fn read_v3(client: &Client, name: &str) -> Result<Vec<Contender>, Unread> 
             Err(error) if error.is_permission_denied() && place > 0 => {}
             Err(error) if error.is_permission_denied() => {
                 denial = Some(format!(
-                    "{error}; allow it with 'etcdctl role grant ROLE --key {prefix} --prefix --read'"
+                    "{error}; allow it with 'etcdctl v3 role grant-permission ROLE read {prefix} --prefix'"
                 ));
             }
             Err(error) => return accept_absence(client, error).await.map(|()| found),
@@ -293,8 +293,8 @@ async fn read_v3(client: &Client, name: &str) -> Result<Vec<Contender>, Unread> 
 async fn accept_absence(client: &Client, error: v3::Error) -> Result<(), Unread> {
     let has_keyspace = match error.fault() {
         Fault::Unavailable => return Err(Unread::Unavailable(error.to_string())),
-        // An unsupported request does not prove that there are no v3 keys: the v3 HTTP gateway may
-        // be disabled, or blocked by a proxy. Decide by the server's version instead.
+        // An unsupported request does not prove that there are no v3 keys: a proxy may not pass
+        // gRPC. Decide by the server's version instead.
         Fault::Unsupported => {
             let version = client.send(&Request::page("/version")).await?;
             version.is_oxetcd || is_etcd_3(&version.body)

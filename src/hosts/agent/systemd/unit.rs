@@ -194,6 +194,14 @@ impl UnitState {
         self.activity == Activity::Failed || self.awaits_restart
     }
 
+    /// Returns whether a unit that was running with this number of automatic `restarts` has ended by itself.
+    pub(crate) fn has_crashed_since(&self, restarts: u32) -> bool {
+        // Some daemons reject their configuration with exit status 0.
+        let must_stay_up = !self.is_oneshot && self.triggered_by.is_empty();
+        let has_quit = must_stay_up && self.is_stopped() && !self.was_stop_requested;
+        self.has_died() || self.restarts > restarts || has_quit
+    }
+
     /// Returns whether systemd is restarting the unit by itself, or is about to.
     pub(crate) fn is_restarting(&self) -> bool {
         self.awaits_restart || self.restarts > 0 && self.is_starting()

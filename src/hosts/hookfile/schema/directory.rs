@@ -19,6 +19,8 @@ use oxetcd_fleet::hook_keys::SOURCE_NAME;
 use super::file::{self, Hook, Problem};
 use super::misplaced::{self, EXTENSION, has_yaml_extension};
 
+pub use super::locations::{SEPARATE_DIRECTORY, SHARED_DIRECTORY};
+
 const WRITABLE_BY_OTHERS: u32 = 0o022;
 
 /// The sticky bit. In a sticky directory, such as `/tmp`, users cannot rename each other's entries.
@@ -57,7 +59,15 @@ impl fmt::Display for HookError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let path = self.path.display();
         let Cause::Content(problems) = &self.cause else {
-            return write!(f, "{path}: error: {}", self.cause);
+            write!(f, "{path}: error: {}", self.cause)?;
+            if self.is_of_foreign_directory() {
+                // Giving the directory to root would lock etcd out of its certificates, and its tool would undo that.
+                write!(
+                    f,
+                    "; leave it to its owner, and keep hooks.d, announce.d and client.conf in {SEPARATE_DIRECTORY} instead"
+                )?;
+            }
+            return Ok(());
         };
         for (index, problem) in problems.iter().enumerate() {
             let newline = if index == 0 { "" } else { "\n" };
@@ -70,6 +80,12 @@ impl fmt::Display for HookError {
 }
 
 impl HookError {
+    /// Returns whether another user than root controls [`SHARED_DIRECTORY`].
+    pub fn is_of_foreign_directory(&self) -> bool {
+        self.path == Path::new(SHARED_DIRECTORY)
+            && matches!(self.cause, Cause::Owner(_) | Cause::Mode(_))
+    }
+
     /// Returns the first problem, for a line of a status.
     pub fn summarize(&self) -> String {
         let text = self.to_string();

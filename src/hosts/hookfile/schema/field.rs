@@ -316,8 +316,12 @@ pub(super) fn on_failure(node: &Node) -> Result<OnFailure, Expected> {
 }
 
 /// Parses the `rollout` setting, and returns the number of hosts that may apply a change concurrently.
-pub(super) fn rollout(node: &Node) -> Result<u32, Expected> {
-    const WHAT: &str = "{at-once: NUMBER}";
+/// Returns `None` for `rollout: false`.
+pub(super) fn rollout(node: &Node) -> Result<Option<u32>, Expected> {
+    const WHAT: &str = "{at-once: NUMBER} or false";
+    if as_bool(node) == Some(false) {
+        return Ok(None);
+    }
     if let Some(key) = node.other_keys(&[AT_ONCE]).next() {
         return Err(Expected::stray_key(&name_of(key), key, WHAT));
     }
@@ -326,7 +330,7 @@ pub(super) fn rollout(node: &Node) -> Result<u32, Expected> {
         return expected(WHAT, node);
     };
     let count = as_count::<u32>(value).filter(|count| *count > 0);
-    count.ok_or_else(|| {
+    count.map(Some).ok_or_else(|| {
         Expected::inside(
             AT_ONCE,
             value,

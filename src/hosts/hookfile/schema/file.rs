@@ -14,6 +14,7 @@ use oxetcd_base::yaml::node::{Node, Value};
 use oxetcd_base::yaml::read::{Unreadable, read_first};
 use oxetcd_base::yaml::strict::explain;
 use oxetcd_fleet::rollout::MinHealthy;
+use oxetcd_template::confd::conversion::is_converted;
 use oxetcd_template::watched::subject::Subject;
 
 use super::field::{self, Expected, OnFailure, Reader};
@@ -21,14 +22,17 @@ use super::keys::HookKind::{self, Any, Events, State};
 use super::keys::{ACTIONS, HOOK_KEYS, names};
 use super::path_item::{self, PathItem};
 use super::settings::{self, FileSettings};
-use super::site::SiteSettings;
-use super::template::{self, Template, TemplateText};
+use super::site_settings::SiteSettings;
+use super::template::{self, Check, Template, TemplateText};
 use super::turn::{self, TurnSettings};
 use super::unit_action::{self, UnitAction};
 use crate::schema::wait::Wait;
 
 /// The maximum number of unknown settings that are reported for one hook file.
 const UNKNOWN_KEYS_MAX: usize = 20;
+
+/// The number of retries in an event hook that sets neither `retry` nor `on-failure`.
+const RETRIES: u32 = 5;
 
 pub(super) const HOST_IN_KEY: &str = "`key` is used as it is written, without the host's name; watch the directory above, and read `get('/hosts/' ~ host.name ~ '/port')`";
 
@@ -50,16 +54,19 @@ pub struct Hook {
     pub initial: bool,
     pub json: bool,
     pub retries: u32,
+    /// Whether an event hook stays failing after the last retry, until the same key is handled.
+    pub keeps_failures: bool,
     /// Whether the hook stops when the last attempt of its command fails (`on-failure: stop`).
     pub stops: bool,
-    /// Whether a failure restores the last good files (`on-failure: rollback`). Requires templates.
+    /// Whether the hook writes `on-failure: rollback`. See also [`Hook::implies_rollback`].
     pub rolls_back: bool,
     /// The health check that must pass after the main command.
     pub verify: Option<Vec<String>>,
     /// The time for which `verify` must keep passing.
     pub healthy_for: Option<Duration>,
-    /// The number of hosts that may apply a change concurrently, or `None` if the hook has no `rollout` setting.
+    /// The written number of hosts that may apply a change concurrently. See also [`Hook::implies_turns`].
     pub at_once: Option<u32>,
+    pub guards: WrittenGuards,
     /// The maximum number of commands that run at once; at least 1.
     pub concurrency: u16,
     /// The items of `templates`, followed by the templates in `files`.
@@ -79,10 +86,13 @@ pub struct Hook {
     pub min_healthy: Option<MinHealthy>,
     /// Whether the command runs once per batch of changes, instead of once per change.
     pub once: bool,
-    pub wait: Wait,
+    /// The setting `wait`, if the hook has it. Without it, some changes skip the default times.
+    pub wait: Option<Wait>,
     /// Warnings about valid settings that are probably mistakes. Their text is part of the hook's
     /// stored identity, so add a new warning to [`Hook::list_warnings`] instead.
     pub warnings: Vec<&'static str>,
+    /// The commands that are written as scripts of several lines, and so stop at their first failure.
+    pub scripts: Vec<Script>,
     pub turn: TurnSettings,
     pub files: FileSettings,
     /// The settings of a hook that was generated for a site.
@@ -103,6 +113,22 @@ pub struct KeySource {
     /// The host or `@ROLE` whose entry in `targets` applies. Only the hook of a site has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target: Option<String>,
+}
+
+/// The settings that take the place of an implied guard.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct WrittenGuards {
+    pub has_on_failure: bool,
+    /// Whether the hook has `rollout: false`.
+    pub declines_turns: bool,
+}
+
+/// A script that stops at its first failure.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Script {
+    /// The name of its setting in messages.
+    pub(super) name: String,
+    pub(super) text: String,
 }
 
 impl Hook {
@@ -148,6 +174,19 @@ impl Hook {
         self.templates.clear();
         self.paths.clear();
         self.positions.clear();
+    }
+
+    /// Returns whether the hook is a converted resource of confd.
+    pub fn is_converted(&self) -> bool {
+        self.templates.iter().any(|template| match &template.text {
+            TemplateText::Inline(text) => is_converted(text),
+            TemplateText::File(_) | TemplateText::Key(_) => false,
+        })
+    }
+
+    /// Returns the setting `strict`, or its default.
+    pub fn is_strict(&self) -> bool {
+        self.files.strict.unwrap_or_else(|| !self.is_converted())
     }
 
     pub fn site_name(&self) -> Option<&str> {
@@ -223,11 +262,7 @@ impl Hook {
 
     /// Formats the destination files and the command on one line, for a table.
     pub fn command_line(&self) -> String {
-        let files = self.list_dests().map(Path::display);
-        let files: Vec<String> = files.map(|path| format!("{path}:")).collect();
-        let words = files.iter().chain(&self.words);
-        let words: Vec<&str> = words.map(String::as_str).collect();
-        words.join(" ").replace('\n', " ")
+        self.words.join(" ").replace('\n', " ")
     }
 }
 
@@ -396,14 +431,44 @@ pub(super) fn from_node_in(mapping: &Node, default_api: Api) -> Result<Hook, Vec
         problems: Vec::new(),
     };
     fields.check_names();
-    let hook = fields.read(default_api);
+    let mut hook = fields.read(default_api);
+    fields.check_min_healthy(&hook);
     if fields.problems.is_empty() {
+        hook.scripts = list_scripts(mapping, &hook);
         return Ok(hook);
     }
 
     let mut problems = fields.problems;
     problems.sort_by_key(|problem| (problem.line, problem.to_string()));
     Err(problems)
+}
+
+/// Lists the scripts of `hook`, which was parsed from `mapping`. A command that is written as a list
+/// names its own shell, and a command of confd goes on after a failure.
+fn list_scripts(mapping: &Node, hook: &Hook) -> Vec<Script> {
+    if hook.is_converted() {
+        return Vec::new();
+    }
+
+    let mut texts = Vec::new();
+    for setting in ["command", "check", "verify", "prepare", "retire-command"] {
+        let text = mapping.get(setting).and_then(Node::scalar);
+        texts.extend(text.map(|text| (format!("`{setting}`"), text)));
+    }
+
+    let templates = hook.templates.iter().map(|item| (&item.dest, &item.check));
+    for (dest, check) in templates.chain(hook.paths.iter().map(|item| (&item.dest, &item.check))) {
+        if let Some(Check::Line(text)) = check {
+            texts.push((format!("the `check` of {}", dest.display()), text.as_str()));
+        }
+    }
+
+    texts.retain(|(_, text)| text.trim().contains('\n'));
+    let to_script = |(name, text): (String, &str)| Script {
+        name,
+        text: text.to_owned(),
+    };
+    texts.into_iter().map(to_script).collect()
 }
 
 /// Returns warnings about two likely mistakes:
@@ -503,6 +568,10 @@ impl Fields<'_> {
             self.check_rollback();
         }
 
+        let retries = self.optional("retry", field::count);
+        let keeps_failures = !is_by_state && retries.is_none() && on_failure.is_none();
+        let rollout = self.optional("rollout", field::rollout);
+
         let template_dests = templates.iter().map(|template| template.dest.clone());
         let dests = template_dests.chain(paths.iter().map(|item| item.dest.clone()));
         let positions = dests.zip(0..).collect();
@@ -523,12 +592,17 @@ impl Fields<'_> {
                 .unwrap_or_default(),
             initial: self.switch("initial", false),
             json: self.switch("json", false),
-            retries: self.optional("retry", field::count).unwrap_or(0),
+            retries: retries.unwrap_or(if keeps_failures { RETRIES } else { 0 }),
+            keeps_failures,
             stops: on_failure == Some(OnFailure::Stop),
             rolls_back: on_failure == Some(OnFailure::Rollback),
             verify: self.optional("verify", field::command),
             healthy_for: self.optional("healthy-for", hold),
-            at_once: self.optional("rollout", field::rollout),
+            at_once: rollout.flatten(),
+            guards: WrittenGuards {
+                has_on_failure: on_failure.is_some(),
+                declines_turns: rollout == Some(None),
+            },
             concurrency: self
                 .optional("concurrency", field::concurrency)
                 .unwrap_or(1),
@@ -539,10 +613,11 @@ impl Fields<'_> {
             prepare: self.optional("prepare", field::command),
             retire_command: self.optional("retire-command", field::command),
             after: self.optional("after", turn::after).unwrap_or_default(),
-            min_healthy: self.read_min_healthy(),
+            min_healthy: self.optional("min-healthy", turn::min_healthy),
             once,
-            wait: self.optional("wait", field::wait).unwrap_or_default(),
+            wait: self.optional("wait", field::wait),
             warnings: find_warnings(self.mapping),
+            scripts: Vec::new(),
             turn: self.read_turn(unit_action),
             files: self.read_file_settings(&subjects),
             site: None,
@@ -602,14 +677,16 @@ impl Fields<'_> {
         self.report("files", paths).unwrap_or_default()
     }
 
-    fn read_min_healthy(&mut self) -> Option<MinHealthy> {
-        let node = self.mapping.get("min-healthy")?;
-        if self.mapping.get("rollout").is_some() {
-            return self.report("min-healthy", turn::min_healthy(node));
+    /// Rejects `min-healthy` in a hook that takes no turns.
+    fn check_min_healthy(&mut self, hook: &Hook) {
+        let has_rollout = self.mapping.get("rollout").is_some() && !hook.guards.declines_turns;
+        if let Some(node) = self.mapping.get("min-healthy")
+            && !has_rollout
+            && !hook.implies_turns()
+        {
+            let what = "`rollout` too, since all hosts change at once without it";
+            self.refuse("min-healthy", Expected::at(node, what, "no `rollout`"));
         }
-
-        let what = "`rollout` too, since all hosts change at once without it";
-        self.report("min-healthy", Err(Expected::at(node, what, "no `rollout`")))
     }
 
     /// Parses the settings that apply to all templates. `subjects` holds the hook's watched keys,
@@ -624,7 +701,7 @@ impl Fields<'_> {
         };
 
         FileSettings {
-            is_strict: self.switch("strict", vars.is_some()),
+            strict: self.optional("strict", field::boolean),
             vars: vars.unwrap_or_default(),
             check: self.optional("check", field::command),
             drift: self.optional("drift", settings::drift).unwrap_or_default(),

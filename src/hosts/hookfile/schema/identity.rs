@@ -13,7 +13,7 @@ use std::time::Duration;
 use oxetcd_base::api::Api;
 use oxetcd_fleet::rollout::MinHealthy;
 
-use super::file::Hook;
+use super::file::{Hook, WrittenGuards};
 use super::path_item::{PathItem, PathKind};
 use super::settings::{FileSettings, OnDrift, VarsKey};
 use super::template::{Check, Syntax, Template, TemplateText};
@@ -37,11 +37,19 @@ impl Hook {
             initial,
             json,
             retries,
+            // Only state hooks store their identity.
+            keeps_failures: _,
             stops,
             rolls_back,
             verify,
             healthy_for,
             at_once,
+            // `on-failure: continue` was once the default, and had no part in the identity.
+            guards:
+                WrittenGuards {
+                    has_on_failure: _,
+                    declines_turns,
+                },
             concurrency,
             templates,
             paths,
@@ -54,6 +62,8 @@ impl Hook {
             once,
             wait,
             warnings,
+            // The texts of the scripts are among the commands.
+            scripts: _,
             turn,
             files,
             // A local hook belongs to no site.
@@ -62,6 +72,10 @@ impl Hook {
             is_detached: _,
         } = self;
 
+        let files = FileSettings {
+            strict: self.was_strict().then_some(true),
+            ..files.clone()
+        };
         Record::new("Hook")
             .field("api", api)
             .field("key", key)
@@ -83,16 +97,17 @@ impl Hook {
             .field("concurrency", concurrency)
             .field("templates", templates)
             .field("once", once)
-            .field("wait", wait)
+            .field("wait", &wait.unwrap_or_default())
             .field("warnings", warnings)
             .field_unless("turn", turn, &TurnSettings::default())
-            .field_unless("files", files, &FileSettings::default())
+            .field_unless("files", &files, &FileSettings::default())
             .field_unless("paths", paths, &Vec::new())
             .field_unless("prunes", prunes, &false)
             .field_unless("prepare", prepare, &None)
             .field_unless("retire_command", retire_command, &None)
             .field_unless("after", after, &Vec::new())
             .field_unless("min_healthy", min_healthy, &None)
+            .field_unless("declines_turns", declines_turns, &false)
             .finish()
     }
 }
@@ -231,14 +246,14 @@ impl Encode for FileSettings {
     fn encode(&self) -> String {
         let Self {
             vars,
-            is_strict,
+            strict,
             check,
             drift,
         } = self;
 
         Record::new("FileSettings")
             .field("vars", vars)
-            .field("is_strict", is_strict)
+            .field("is_strict", &strict.unwrap_or(false))
             .field("check", check)
             .field("drift", drift)
             .finish()

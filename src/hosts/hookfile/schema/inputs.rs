@@ -35,7 +35,7 @@ impl Hook {
             keys: keys.cloned().collect(),
             is_recursive: self.recursive,
             vars: vars.collect(),
-            is_strict: self.files.is_strict,
+            is_strict: self.is_strict(),
             templates,
             has_environment: !self.environment.is_empty(),
             copies,

@@ -42,6 +42,9 @@ fn describe_shape(shape: Shape) -> Value {
         // Editors read an unquoted 0644 as a number.
         Shape::Mode => json!({"type": ["string", "integer"], "pattern": "^[0-7]{3,4}$"}),
         Shape::Variables => json!({"type": "object", "additionalProperties": word}),
+        Shape::OptionalGroup(settings) => {
+            json!({"anyOf": [describe_shape(Shape::Group(settings)), {"const": false}]})
+        }
         Shape::Group(settings) => {
             let properties = settings
                 .iter()

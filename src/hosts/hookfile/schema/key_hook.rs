@@ -92,7 +92,10 @@ pub fn parse_for_target(
         return Err(KeyHookError::LocalSource(node.position.line));
     }
 
-    hook.files.is_strict |= mapping.get("strict").is_none();
+    if settings.is_some() {
+        // A site has its own rules for the scripts that it generates.
+        hook.scripts.clear();
+    }
     hook.site = settings;
     hook.source = Some(KeySource {
         api,

@@ -3,7 +3,9 @@
 //! Each setting has one row here, and one field in `Hook` or `Template`.
 
 use HookKind::{Any, Events, State};
-use Shape::{Choice, Command, Group, Mode, Number, Switch, Templates, Text, Texts, Variables};
+use Shape::{
+    Choice, Command, Group, Mode, Number, OptionalGroup, Switch, Templates, Text, Texts, Variables,
+};
 
 /// The `HOOK_SCHEMA` of the oldest supported hosts. The row of a setting that they lack has a higher one.
 pub(crate) const SCHEMA_MIN: u32 = 4;
@@ -45,6 +47,8 @@ pub enum Shape {
     Variables,
     /// A nested mapping. Holds the name and shape of each allowed setting.
     Group(&'static [(&'static str, Shape)]),
+    /// Such a mapping, or `false`.
+    OptionalGroup(&'static [(&'static str, Shape)]),
     /// A list of mappings with the settings in [`TEMPLATE_ITEM_KEYS`] and [`FILE_ITEM_KEYS`].
     Templates,
 }
@@ -70,20 +74,26 @@ pub const HOOK_KEYS: &[HookKey] = &[
         command. This makes the hook a state hook. A unit that has failed or cannot reload is restarted, and a stopped one stays \
         stopped."),
     example(Any, "restart", Texts, "memcached", "Unit, or list of units, to restart, with the same rules as reload."),
-    example(Any, "command", Command, "[reload, --now]", "Command to run: a list of words, or one line for /bin/sh -c (required \
+    example(Any, "command", Command, "[reload, --now]", "Command to run: a list of words, or a script for /bin/sh, which stops at its first failure if it has several lines (required \
         without reload, restart or templates)."),
     default(Any, "recursive", Switch, "false", "Also watch all keys below the key (default in a state hook: true)."),
     example(Any, "user", Text, "www-data", "User to run the command as, with all its groups (default: the user who runs the \
         hooks)."),
     example(Any, "environment", Variables, "{SITE: a}", "Additional environment variables."),
     default(Any, "timeout", Number, "300", "Timeout for the command, in seconds or with a unit."),
-    default(Any, "on-failure", Choice(&["continue", "stop", "rollback"]), "continue", "Action after the last failed attempt: continue; stop the hook until its \
-        file changes or the service restarts; or, with templates, rollback to the last files that passed."),
+    example(Any, "on-failure", Choice(&["continue", "stop", "rollback"]), "continue", "Action after the last failed attempt: continue; stop the hook until its \
+        file changes or the service restarts; or, with templates, rollback to the last files that passed (default with files and \
+        reload, restart or verify: rollback)."),
+    default(Any, "show-output", Choice(&["root", "readers", "none"]), "root", "Users who see the output of a failed step, or of an event hook's \
+        command, on other hosts: root, readers (of the hook's keys) or none."),
+    default(Any, "strict", Switch, "true", "Refuse a type mistake in a template, such as arithmetic on the text of a key, and \
+        template braces in a command. A converted resource of confd is strict only with this setting."),
     default(Events, "debounce", Number, "0", "Time without further changes of a key before its latest change is handled, in \
         milliseconds or with a unit (0 = handle every change)."),
     default(Events, "initial", Switch, "false", "At start, run the command for every existing key (action get)."),
     default(Events, "json", Switch, "false", "Write the event to the command's stdin, as JSON."),
-    default(Events, "retry", Number, "0", "Number of retries of a failed command."),
+    example(Events, "retry", Number, "2", "Number of retries of a failed command, after which the hook drops the change (default: \
+        0 with on-failure; otherwise 5, and the hook then stays failing until the key is handled)."),
     default(Events, "concurrency", Number, "1", "Number of commands that may run at once; changes of one key stay in order."),
     example(State, "templates", Templates, "[{source: app.conf, dest: /etc/app.conf}]", "Files to render from the keys; the \
         command runs once if any file has changed."),
@@ -99,8 +109,6 @@ pub const HOOK_KEYS: &[HookKey] = &[
     example(State, "vars", Texts, "[/services/vars.yml]", "Keys of the hook that hold YAML or JSON documents, whose top-level \
         names become variables of the templates. A later document overrides an earlier one. A key with ${host}, the name of \
         the host, may be missing.").with_files(),
-    example(State, "strict", Switch, "true", "Fail on a type mistake in a template, such as arithmetic on the text of a key \
-        (default: true with vars, and for a hook from a key; otherwise false, which only warns).").with_files(),
     example(State, "check", Command, "[nginx, -t]", "Command that must pass first, with all new files in place. If it fails, the old \
         files are restored and the command does not run."),
     default(State, "drift", Choice(&["restore", "report"]), "restore", "Action when another program changes a rendered file: restore it and run the \
@@ -109,23 +117,23 @@ pub const HOOK_KEYS: &[HookKey] = &[
     example(State, "verify", Command, "[app, --ping]", "Command that must pass after the command; it is repeated for up to \
         verify-timeout."),
     example(State, "verify-timeout", Number, "15", "Time for verify to pass, and for the services to be announced again, in \
-        seconds or with a unit (default: timeout)."),
+        seconds or with a unit (default: timeout if that is set, or else 30)."),
     example(State, "healthy-for", Number, "10", "Time for which verify must keep passing, in seconds or with a unit (default: \
-        0; with rollout, 10 until one host has passed with the same files)."),
-    example(State, "rollout", Group(ROLLOUT_KEYS), "{at-once: 1}", "Take turns with the hosts whose hooks have the same name and \
-        key: at most at-once of them are changing or broken."),
+        0; in a turn, 10 until one host has passed with the same files)."),
+    example(State, "rollout", OptionalGroup(ROLLOUT_KEYS), "{at-once: 1}", "Take turns with the hosts whose hooks have the same name and \
+        key: at most at-once of them are changing or broken; false for no turns (default with restart or verify: one at a time, \
+        except for expiring keys)."),
     example(State, "services", Texts, "[web]", "Services that a turn affects, each by its unit or by the NAME in \
-        /services/NAME; [] for none (default: all that the host announces)."),
-    example(State, "min-healthy", Number, "majority", "With rollout, the instances of each service that a turn or a reboot must \
+        /services/NAME; [] for none (default: the units in reload or restart; with a written rollout, all that the host announces)."),
+    example(State, "min-healthy", Number, "majority", "In a hook that takes turns, the instances of each service that a turn or a reboot must \
         leave healthy: a number, or majority (default: 1)."),
     default(State, "withdraw", Switch, "true", "Withdraw the services named in services before the command, and announce them \
         again after verify has passed."),
-    default(State, "show-output", Choice(&["root", "readers", "none"]), "root", "Users who see the output of a failed step on other hosts: root, readers (of the \
-        hook's keys) or none."),
-    default(State, "follower", Switch, "true", "Without rollout, be a subscriber: make turns, drains and reboots wait until this hook has applied \
+    default(State, "follower", Switch, "true", "Without a written rollout, be a subscriber: make turns, drains and reboots wait until this hook has applied \
         the announcements that it watches."),
     default(State, "wait", Group(WAIT_KEYS), "{min: 1, max: 10}", "Time without further changes before the hook acts (min), and \
-        the longest delay after a change (max), in seconds or with a unit."),
+        the longest delay after a change (max), in seconds or with a unit. Unless you set it, the hook acts at once on an apply, an undo, \
+        a write with --wait, and an expiring key."),
 ];
 
 /// The settings that say what a hook does after a change. They exclude each other.
@@ -150,7 +158,7 @@ pub const TEMPLATE_ITEM_KEYS: &[HookKey] = &[
     example(State, "owner", Text, "root:adm", "Owner and group of the file (default: unchanged, or the user who runs the hooks \
         for a new file)."),
     example(State, "check", Command, "[app, --check, \"{{path}}\"]", "Command that checks the new file, at {{path}}, before it \
-        replaces the old one."),
+        replaces the old one. Without {{path}}, it runs with all new files in place."),
     example(State, "check-dir", Text, "/run/app", "Directory of {{path}}, for a service that watches the directory of dest \
         (default: that of dest)."),
     default(State, "create-dirs", Switch, "false", "Create the missing directories of dest and check-dir, with mode 0755."),
@@ -166,24 +174,6 @@ pub const FILE_ITEM_KEYS: &[HookKey] = &[
     example(State, "directory", Switch, "true", "Make dest a directory. Takes mode, owner and create-dirs."),
     example(State, "link", Text, "../available/app", "Make dest a symbolic link to this path. Takes create-dirs."),
     example(State, "absent", Switch, "true", "Remove dest. A directory is never removed with its contents."),
-];
-
-/// The settings below `site` in the generated hook of a site's service, each with its first `HOOK_SCHEMA`.
-pub(super) const SITE_KEYS: &[(&str, u32)] = &[
-    ("name", SCHEMA_MIN),
-    ("unit", SCHEMA_MIN),
-    ("more-units", SCHEMA_MIN),
-    ("reloading-paths", SCHEMA_MIN),
-    ("before-start", SCHEMA_MIN),
-    ("after-start", SCHEMA_MIN),
-    ("port", SCHEMA_MIN),
-    ("health", SCHEMA_MIN),
-    ("primary", SCHEMA_MIN),
-    ("at-once", SCHEMA_MIN),
-    ("canary-healthy-for", SCHEMA_MIN),
-    ("backends", SCHEMA_MIN),
-    ("packages", SCHEMA_MIN),
-    ("overwrite", SCHEMA_MIN),
 ];
 
 impl HookKey {

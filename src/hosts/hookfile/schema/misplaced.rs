@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use oxetcd_base::util::user_file;
 
 use super::file;
+use super::locations::{SEPARATE_DIRECTORY, SHARED_DIRECTORY};
 
 /// The only extension with which a file is read as a hook.
 pub(super) const EXTENSION: &str = ".yaml";
@@ -26,13 +27,19 @@ pub fn list_inside(directory: &Path) -> Vec<String> {
     warnings
 }
 
-/// Returns a warning for each hook in the parent of the hook directory, and in a sibling such as `hooks`.
+/// Returns a warning for each hook in the parent of the hook directory, in a sibling such as `hooks`, and in
+/// the usual directory if the separate one has taken its place.
 pub fn list_beside(directory: &Path) -> Vec<String> {
     let Some(parent) = directory.parent() else {
         return Vec::new();
     };
 
     let mut warnings = warn_of_other_directory(parent, directory);
+    if parent == Path::new(SEPARATE_DIRECTORY) {
+        let usual = Path::new(SHARED_DIRECTORY).join("hooks.d");
+        warnings.extend(warn_of_other_directory(&usual, directory));
+    }
+
     for sibling in list_visible(parent) {
         let is_alias = sibling.canonicalize().ok() == directory.canonicalize().ok();
         if to_name(&sibling).starts_with("hook") && !is_alias {

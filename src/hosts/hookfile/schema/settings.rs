@@ -3,6 +3,7 @@
 
 use oxetcd_base::api::is_clean;
 use oxetcd_base::yaml::node::Node;
+use oxetcd_template::confd::conversion::is_converted;
 use oxetcd_template::watched::subject::Subject;
 
 use super::field::{Expected, as_name, as_str, expected, list_values, require};
@@ -13,16 +14,24 @@ pub const HOST: &str = "${host}";
 
 const VARS_MAX: usize = 64;
 
-/// The settings of a hook's files. Only `check` is also valid without files.
+/// The settings of a hook's files. Only `check` and `strict` are also valid without files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FileSettings {
     /// The keys whose values define template variables. Later keys override earlier keys.
     pub vars: Vec<VarsKey>,
-    /// Whether a type mistake in a template, such as text used as a number, fails the rendering.
-    pub is_strict: bool,
+    /// The setting `strict` as it is written. `is_strict_for` supplies its default.
+    pub strict: Option<bool>,
     /// The command that must pass before the hook's command, with all new files in place.
     pub check: Option<Vec<String>>,
     pub drift: OnDrift,
+}
+
+impl FileSettings {
+    /// Returns whether a type mistake in `template`, such as text used as a number, fails the
+    /// rendering. A template of confd tests text on purpose, so it is not strict by default.
+    pub(crate) fn is_strict_for(&self, template: &str) -> bool {
+        self.strict.unwrap_or_else(|| !is_converted(template))
+    }
 }
 
 /// The action when another program changes a rendered file.

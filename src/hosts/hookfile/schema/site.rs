@@ -1,22 +1,22 @@
 //! Parses the settings that only the generated hooks of a site have: `site`, `targets` and
 //! `default-mode`. This module does no I/O.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use oxetcd_base::access::site_layout::{UNIT_DIRECTORY, is_valid_name};
 use oxetcd_base::yaml::node::{Node, Value};
-use oxetcd_fleet::rollout::{AtOnce, Pace};
-use oxetcd_template::quote::is_name;
 
 use super::announcer::Announcer;
-use super::field::{self, Expected, as_integer, as_name, expected, require};
-use super::health::{self, HealthSetting, KNOWN_SETTINGS};
-use super::keys::SITE_KEYS;
+use super::field::{Expected, as_integer, expected, require};
+use super::health;
 use super::migrate;
 use super::probe::{PrimaryProbe, Probe};
+use super::site_keys::read_settings;
 use super::template::{self, optional};
+
+pub use super::site_keys::is_package_name;
+pub use super::site_settings::{SiteSettings, find_main_unit};
 
 /// The `verify-timeout` of a service that does not set `health-timeout`.
 pub const DEFAULT_HEALTH_TIMEOUT: Duration = Duration::from_secs(30);
@@ -24,50 +24,6 @@ pub const DEFAULT_HEALTH_TIMEOUT: Duration = Duration::from_secs(30);
 /// The `verify-timeout` of a service that sets `health-timeout` to the default. The unit
 /// tells it from the number that a service without that setting has.
 pub const WRITTEN_DEFAULT_TIMEOUT: &str = "30s";
-
-/// The settings of a hook that implements one service of a site.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SiteSettings {
-    pub name: String,
-    /// The units of `restart` or `reload`.
-    pub units: Vec<String>,
-    /// The paths with `on-change: reload`.
-    pub reloading_paths: BTreeSet<PathBuf>,
-    pub before_start: Option<String>,
-    pub after_start: Option<String>,
-    pub port: Option<u16>,
-    pub health: Option<HealthSetting>,
-    pub primary: Option<HealthSetting>,
-    /// The check that follows from the units, the port and `health`.
-    pub probe: Probe,
-    /// Whether the service sets `health-timeout`, which then applies to reloads too.
-    pub has_health_timeout: bool,
-    /// The announcer, if the service has a unit.
-    pub announcer: Option<Announcer>,
-    pub at_once: Option<AtOnce>,
-    pub canary_healthy_for: Option<Duration>,
-    /// The services whose instances the templates list.
-    pub backends: Vec<String>,
-    /// Whether the hook may replace a differing file that no hook has written.
-    pub overwrites: bool,
-    /// The sorted names of the packages that the host must have.
-    pub packages: Vec<String>,
-    /// The `default-mode` of each file that has one, by destination.
-    pub default_modes: BTreeMap<PathBuf, u32>,
-}
-
-impl SiteSettings {
-    pub fn unit(&self) -> Option<&str> {
-        find_main_unit(&self.units)
-    }
-
-    pub fn to_pace(&self) -> Pace {
-        Pace {
-            at_once: self.at_once.unwrap_or(AtOnce::ONE),
-            has_before_start: self.before_start.is_some(),
-        }
-    }
-}
 
 /// A kind of file that systemd reads at boot, and that a site's service also applies in its turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,21 +45,6 @@ impl SystemFile {
             _ => None,
         }
     }
-}
-
-/// Returns whether apt and dnf take `text` for a name, and not for an option, a file, a pattern or a removal.
-pub fn is_package_name(text: &str) -> bool {
-    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"+-._".contains(&byte);
-    let has_other_meaning = ["-", ".deb", ".rpm"].iter().any(|end| text.ends_with(end));
-    text.starts_with(|first: char| first.is_ascii_alphanumeric())
-        && text.bytes().all(is_allowed)
-        && !has_other_meaning
-}
-
-/// Returns the unit to which a service's announcer is bound: the first `.service`, or else the first unit.
-pub fn find_main_unit(units: &[String]) -> Option<&str> {
-    let service = units.iter().find(|unit| unit.ends_with(".service"));
-    service.or(units.first()).map(String::as_str)
 }
 
 /// Returns whether `path` configures only an announcer, so that a change of it restarts no service.
@@ -182,7 +123,7 @@ pub(super) fn extract(
 /// Replaces top-level settings by those in the entry of `target`. A null removes the setting.
 fn merge_target(hook: &mut Node, targets: &Node, target: Option<&str>) -> Result<(), Expected> {
     let is_selected = |entry: &&Node| {
-        let mut names = list_items(entry, "for");
+        let mut names = entry.get("for").into_iter().flat_map(Node::children);
         target.is_none() || names.any(|name| name.scalar() == target)
     };
     let entry = targets.children().find(is_selected);
@@ -203,78 +144,6 @@ fn merge_target(hook: &mut Node, targets: &Node, target: Option<&str>) -> Result
         }
     }
     Ok(())
-}
-
-fn read_settings(node: &Node, name: &str) -> Result<SiteSettings, Expected> {
-    let known = Vec::from_iter(SITE_KEYS.iter().map(|(name, _)| *name));
-    template::check_names(node, &known, KNOWN_SETTINGS)?;
-    if node.get("name").and_then(Node::scalar) != Some(name) {
-        return expected("the `name` of the site that stores the hook", node);
-    }
-
-    let mut units = Vec::from_iter(optional(node, "unit", unit)?);
-    for item in list_items(node, "more-units") {
-        units.push(unit(item)?);
-    }
-    let reloading_paths = list_items(node, "reloading-paths").map(template::dest_path);
-
-    Ok(SiteSettings {
-        name: name.to_owned(),
-        units,
-        reloading_paths: reloading_paths.collect::<Result<_, _>>()?,
-        before_start: optional(node, "before-start", script)?,
-        after_start: optional(node, "after-start", script)?,
-        port: optional(node, "port", port)?,
-        primary: optional(node, "primary", health::read_primary)?,
-        at_once: optional(node, "at-once", at_once)?,
-        canary_healthy_for: optional(node, "canary-healthy-for", field::duration)?,
-        backends: optional(node, "backends", backends)?.unwrap_or_default(),
-        overwrites: optional(node, "overwrite", field::boolean)?.unwrap_or(false),
-        packages: optional(node, "packages", packages)?.unwrap_or_default(),
-        ..SiteSettings::default()
-    })
-}
-
-fn list_items<'n>(node: &'n Node, name: &str) -> impl Iterator<Item = &'n Node> {
-    node.get(name).into_iter().flat_map(Node::children)
-}
-
-fn script(node: &Node) -> Result<String, Expected> {
-    require(node.scalar(), "a shell command", node).map(String::from)
-}
-
-fn unit(node: &Node) -> Result<String, Expected> {
-    require(as_name(node), "the name of a unit", node).map(String::from)
-}
-
-fn port(node: &Node) -> Result<u16, Expected> {
-    let port = as_integer::<u16>(node).filter(|port| *port > 0);
-    require(port, "a port from 1 to 65535", node)
-}
-
-fn at_once(node: &Node) -> Result<AtOnce, Expected> {
-    let limit = node.scalar().and_then(AtOnce::parse);
-    require(limit, "a number or a percentage of hosts", node)
-}
-
-fn backends(node: &Node) -> Result<Vec<String>, Expected> {
-    let items = field::list(node, "a list of services")?;
-
-    let names = items.iter().map(|item| {
-        let name = as_name(item).filter(|name| is_name(name));
-        require(name, "the name of a service", item).map(String::from)
-    });
-    names.collect()
-}
-
-fn packages(node: &Node) -> Result<Vec<String>, Expected> {
-    let items = field::list(node, "a list of packages")?;
-
-    let names = items.iter().map(|item| {
-        let name = item.scalar().filter(|name| is_package_name(name));
-        require(name, "the name of a package", item).map(String::from)
-    });
-    names.collect()
 }
 
 /// Takes the default modes out of `files`.

@@ -4,8 +4,12 @@ use oxetcd_base::util::plural::join_names;
 use oxetcd_base::yaml::node::Node;
 
 use super::file::read_mapping;
-use super::keys::{FILE_ITEM_KEYS, HOOK_KEYS, SCHEMA_MIN, SITE_KEYS, TEMPLATE_ITEM_KEYS};
+use super::keys::{FILE_ITEM_KEYS, HOOK_KEYS, SCHEMA_MIN, TEMPLATE_ITEM_KEYS};
 use super::path_item::list_item_nodes;
+use super::site_keys::SITE_KEYS;
+
+/// The first `HOOK_SCHEMA` whose hosts know `rollout: false`.
+const SCHEMA_OF_DECLINED_TURNS: u32 = 5;
 
 /// Names those of `hosts` that do not understand the hook with this `text`, and the remedy. Each
 /// host comes with the `HOOK_SCHEMA` that it has reported.
@@ -55,9 +59,13 @@ fn list_schemas(hook: &Node) -> Vec<u32> {
         }
     }
     if let Some(site) = hook.get("site") {
-        for &(name, schema) in SITE_KEYS {
-            note(site, name, schema);
+        for key in SITE_KEYS {
+            note(site, key.name, key.schema);
         }
+    }
+
+    if hook.get("rollout").is_some_and(|rollout| !rollout.is_map()) {
+        schemas.push(SCHEMA_OF_DECLINED_TURNS);
     }
     schemas
 }
@@ -81,10 +89,17 @@ mod tests {
     }
 
     #[test]
+    fn a_host_of_0_8_0_cannot_decline_turns() {
+        let text = "key: /app\nrestart: app\nrollout: false";
+        assert!(describe_old_hosts(text, [("w1", 4)]).is_some());
+        assert_eq!(describe_old_hosts(text, [("w1", HOOK_SCHEMA)]), None);
+    }
+
+    #[test]
     fn hosts_report_the_schema_of_every_setting() {
         let keys = [HOOK_KEYS, TEMPLATE_ITEM_KEYS, FILE_ITEM_KEYS].concat();
         let of_hooks = keys.iter().map(|key| key.schema);
-        let of_sites = SITE_KEYS.iter().map(|(_, schema)| *schema);
+        let of_sites = SITE_KEYS.iter().map(|key| key.schema);
 
         let newest = of_hooks.chain(of_sites).max().expect("a setting");
         assert!(newest <= HOOK_SCHEMA, "raise HOOK_SCHEMA to {newest}");

@@ -68,6 +68,11 @@ pub enum Check {
 }
 
 impl Check {
+    /// Returns whether the check has `{{path}}`. Without it, the check needs the new file in place.
+    pub fn names_path(&self) -> bool {
+        self.command("a") != self.command("b")
+    }
+
     /// Returns the check's command line, with `{{path}}` replaced by `path`.
     pub fn command(&self, path: &str) -> Vec<String> {
         let spaced = "{{ path }}";
@@ -310,8 +315,7 @@ pub(super) fn owner(value: &Node) -> Result<String, Expected> {
 }
 
 pub(super) fn check(value: &Node) -> Result<Check, Expected> {
-    const WHAT: &str =
-        "a command with {{path}} for the new file, as a list or as a line for the shell";
+    const WHAT: &str = "a command that checks the new file, as a list or as a line for the shell";
     match as_str(value) {
         Some(line) if !line.trim().is_empty() && !line.contains('\0') => {
             Ok(Check::Line(String::from(line)))

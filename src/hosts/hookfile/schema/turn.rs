@@ -53,14 +53,15 @@ impl Default for TurnSettings {
 }
 
 impl TurnSettings {
-    /// Returns warnings about settings that have no effect in this hook.
-    pub fn list_warnings(&self, has_rollout: bool, has_verify: bool) -> Vec<&'static str> {
+    /// Returns warnings about settings that have no effect in this hook. `has_rollout` says that it
+    /// writes `rollout`, and `awaits_service` that it has `verify` or takes turns.
+    pub fn list_warnings(&self, has_rollout: bool, awaits_service: bool) -> Vec<&'static str> {
         let mut warnings = Vec::new();
 
         if !self.withdraws && self.services.as_ref().is_none_or(Vec::is_empty) {
             warnings.push("`withdraw` has no effect, because only the services that `services` names are withdrawn");
         }
-        if self.verify_timeout.is_some() && !has_verify && !has_rollout {
+        if self.verify_timeout.is_some() && !awaits_service {
             warnings.push("`verify-timeout` has no effect without `verify` or `rollout`; `timeout` limits the command");
         }
         if !self.may_follow && has_rollout {

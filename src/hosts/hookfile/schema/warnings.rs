@@ -12,15 +12,6 @@ pub struct SettingWarning {
     pub text: String,
 }
 
-/// Returns all warnings about a hook on a server that has no rollouts, so that none advises `rollout`.
-pub fn list_warnings_without_rollouts(hook: &Hook) -> Vec<String> {
-    let mut warnings = hook.list_warnings();
-    let with_rollouts = hook.warn_of_missing_guards(true);
-    warnings.retain(|text| Some(text) != with_rollouts.as_ref());
-    warnings.extend(hook.warn_of_missing_guards(false));
-    warnings
-}
-
 impl Hook {
     /// Returns all warnings about the hook.
     ///
@@ -53,52 +44,27 @@ impl Hook {
         for &text in &self.warnings {
             add(None, "key", Some(text.to_owned()));
         }
-        add(None, "verify", self.warn_of_missing_guards(true));
         add(None, "after", self.warn_of_waiting_balancer());
         add(None, "min-healthy", self.warn_of_useless_minimum());
 
-        let variables = Vec::from_iter(self.environment.iter().map(|(_, value)| value.clone()));
-        for (setting, name, words) in [
-            ("command", "`command`", Some(&self.words)),
-            ("verify", "`verify`", self.verify.as_ref()),
-            ("prepare", "`prepare`", self.prepare.as_ref()),
-            (
-                "retire-command",
-                "`retire-command`",
-                self.retire_command.as_ref(),
-            ),
-            ("check", "the hook-level `check`", self.files.check.as_ref()),
-            ("environment", "`environment`", Some(&variables)),
-        ] {
-            let line = words.map(|words| words.join(" ")).unwrap_or_default();
-            add(None, setting, self.warn_of_placeholder(name, &line));
+        for command in self.list_commands() {
+            let text = self.warn_of_host(&command.name, &command.text);
+            add(command.template, command.setting, text);
         }
 
         let templates = self
             .templates
             .iter()
-            .map(|item| (&item.dest, &item.owner, &item.check, &item.check_dir));
+            .map(|item| (&item.dest, &item.owner, &item.check_dir));
         let paths = self
             .paths
             .iter()
-            .map(|item| (&item.dest, &item.owner, &item.check, &item.check_dir));
-        for (index, (dest, owner, check, check_dir)) in templates.chain(paths).enumerate() {
+            .map(|item| (&item.dest, &item.owner, &item.check_dir));
+        for (index, (dest, owner, check_dir)) in templates.chain(paths).enumerate() {
             let path = index
                 .checked_sub(self.templates.len())
                 .map(|at| &self.paths[at]);
-            let name = |setting: &str| match path {
-                Some(_) => format!("the `{setting}` of an item in `files`"),
-                None => format!("the `{setting}` of template {}", index + 1),
-            };
             add(Some(index), "mode", path.and_then(warn_of_closed_directory));
-            if let Some(check) = check {
-                let line = check.command("FILE").join(" ");
-                add(
-                    Some(index),
-                    "check",
-                    self.warn_of_placeholder(&name("check"), &line),
-                );
-            }
 
             for (setting, value) in [
                 ("dest", dest.to_str()),
@@ -112,39 +78,13 @@ impl Hook {
                 if value.is_some_and(has_variable) {
                     let text = format!(
                         "a placeholder stays literal in {}, which is the same on all hosts; write the name itself",
-                        name(setting)
+                        self.name_item_setting(index, setting)
                     );
                     add(Some(index), setting, Some(text));
                 }
             }
         }
         warnings
-    }
-
-    /// Warns if a failure of `verify` would not keep a bad change from the other hosts, or remove it.
-    fn warn_of_missing_guards(&self, has_rollouts: bool) -> Option<String> {
-        self.verify.as_ref()?;
-
-        // A balancer must follow its backends at once, and must not return to an older list of them.
-        if self.is_balancer() {
-            return None;
-        }
-
-        let lacks_rollback = !self.rolls_back && self.has_files();
-        let lacks_rollout = has_rollouts && self.at_once.is_none();
-        let (harm, remedy) = match (lacks_rollout, lacks_rollback) {
-            (true, true) => (
-                "reaches all hosts at once, and stays there",
-                "`rollout: {at-once: 1}` and `on-failure: rollback`",
-            ),
-            (true, false) => ("reaches all hosts at once", "`rollout: {at-once: 1}`"),
-            (false, true) => (
-                "stays on the host that has tried it",
-                "`on-failure: rollback`",
-            ),
-            (false, false) => return None,
-        };
-        Some(format!("a change that fails `verify` {harm}; add {remedy}"))
     }
 
     fn warn_of_waiting_balancer(&self) -> Option<String> {
@@ -157,7 +97,7 @@ impl Hook {
         ))
     }
 
-    /// Returns whether the hook watches announcements, and takes no turns.
+    /// Returns whether the hook watches announcements, and applies them without a turn.
     fn is_balancer(&self) -> bool {
         let mut keys = self.more_keys.iter().chain([&self.key]);
         let follows_services =
@@ -173,19 +113,8 @@ impl Hook {
         Some("`min-healthy` protects nothing with `services: []`; name the service".to_owned())
     }
 
-    /// Warns of a placeholder that nothing replaces in `line`, which is the setting `name`.
-    fn warn_of_placeholder(&self, name: &str, line: &str) -> Option<String> {
-        if line.replace(' ', "").contains("{{path}}") {
-            return Some(format!(
-                "{{{{path}}}} stays literal in {name}, because only the `check` of a template replaces it; write the file's path instead"
-            ));
-        }
-        if has_jinja_tag(line) {
-            return Some(format!(
-                "template braces stay literal in {name}, because only files are rendered; write the value itself, or render a script and run that"
-            ));
-        }
-
+    /// Warns of `${host}`, which nothing replaces in `line`, which is the setting `name`.
+    fn warn_of_host(&self, name: &str, line: &str) -> Option<String> {
         let rest = line.replace(HOST, "");
         let mut words = rest.split(|letter: char| !letter.is_alphanumeric() && letter != '-');
         let may_define_host = words.any(|word| word == "host")
@@ -201,11 +130,11 @@ impl Hook {
         None
     }
 
-    /// Returns the names in `services` that should already exist on a host; none without `rollout`.
+    /// Returns the names in `services` that should already exist on a host; none without turns.
     /// Omits a service whose unit file this hook writes, because it may not exist yet.
     pub fn list_expected_services(&self) -> Vec<String> {
         // A site generates the announcer of its unit, so the two cannot disagree.
-        if self.at_once.is_none() || self.site.is_some() {
+        if !self.takes_turns() || self.site.is_some() {
             return Vec::new();
         }
 
@@ -236,28 +165,6 @@ fn to_link_target(item: &PathItem) -> Option<&str> {
     target.to_str()
 }
 
-/// Returns whether a command has a tag of Jinja, rather than of Go as in `docker ps --format`.
-fn has_jinja_tag(line: &str) -> bool {
-    let has_statement = line.split("{%").skip(1).any(|rest| {
-        let keyword = rest.trim_start_matches('-').split_whitespace().next();
-        matches!(keyword, Some("if" | "for" | "set"))
-    });
-
-    let mut tags = line
-        .split("{{")
-        .skip(1)
-        .filter_map(|rest| rest.split_once("}}"));
-    let has_expression = tags.any(|(tag, _)| {
-        let tag = tag.trim_matches('-').trim();
-        let is_go = matches!(tag, "end" | "else" | "println")
-            || tag
-                .split([' ', '('])
-                .any(|word| word.starts_with(['.', '$']));
-        !is_go && tag.starts_with(|letter: char| letter.is_alphabetic() || "_('".contains(letter))
-    });
-    has_statement || has_expression
-}
-
 /// Returns whether a path or a name has a variable of a shell, of systemd or of Jinja.
 fn has_variable(text: &str) -> bool {
     let is_name_start = |letter: char| letter.is_alphabetic() || "{(".contains(letter);
@@ -274,7 +181,9 @@ mod tests {
 
     fn list_settings(key: &str, file: &str, rest: &str) -> String {
         let text = format!("key: {key}\ntemplates: [{{inline: x, {file}}}]\n{rest}");
-        let warnings = parse(&text).expect(&text).list_setting_warnings();
+        let hook = parse(&text).expect(&text);
+        let mut warnings = hook.list_setting_warnings();
+        warnings.extend(hook.list_literal_braces());
         Vec::from_iter(warnings.iter().map(|warning| warning.setting)).join(" ")
     }
 
@@ -290,6 +199,7 @@ mod tests {
                 "docker inspect -f '{{range .Mounts}}{{json .}}{{end}}' a",
                 "",
             ),
+            ("ansible all -a '{{ name }}'\nstrict: false", ""),
             ("for host in a b; do ping ${host}; done", ""),
             ("curl -w '%{http_code}' ${URL%/} | awk '{{print $1}}'", ""),
         ] {
@@ -353,20 +263,6 @@ mod tests {
                 expected,
                 "{key} {rest}"
             );
-        }
-    }
-
-    #[test]
-    fn verify_needs_turns_and_a_rollback_except_in_a_balancer() {
-        for (key, guards, expected) in [
-            ("/a", "", "verify"),
-            ("/a", "on-failure: rollback", "verify"),
-            ("/a", "rollout: {at-once: 1}", "verify"),
-            ("/a", "rollout: {at-once: 1}\non-failure: rollback", ""),
-            ("/services/web", "", ""),
-        ] {
-            let found = list_settings(key, "dest: /a", &format!("verify: test\n{guards}"));
-            assert_eq!(found, expected, "{key} {guards}");
         }
     }
 }

@@ -43,7 +43,7 @@ fn only_two_keys_are_required() {
     assert!(!hook.recursive && !hook.initial && !hook.json && !hook.stops);
     assert_eq!(
         (hook.timeout, hook.debounce, hook.retries, hook.concurrency),
-        (None, Duration::ZERO, 0, 1)
+        (None, Duration::ZERO, 5, 1)
     );
 }
 
@@ -54,12 +54,12 @@ fn a_hook_by_state_is_read() {
     )
     .expect("a hook");
     assert!(hook.is_by_state() && hook.recursive && hook.words.is_empty());
-    let wait = (hook.wait.min, hook.wait.max);
+    let wait = hook.wait.map(|wait| (wait.min, wait.max)).expect("a wait");
     assert_eq!(wait, (Duration::from_millis(500), Duration::from_secs(2)));
     let wait = |text: &str| {
         let hook = parse(&format!("key: /a\ncommand: x\nonce: true\nwait: {text}\n"));
-        hook.map(|hook| (hook.wait.min.as_secs(), hook.wait.max.as_secs()))
-            .ok()
+        let wait = hook.ok()?.wait?;
+        Some((wait.min.as_secs(), wait.max.as_secs()))
     };
     assert_eq!(wait("{min: 5}"), Some((5, 50)));
     assert_eq!(wait("{max: 5}"), Some((1, 5)));
@@ -294,11 +294,7 @@ fn a_setting_without_an_effect_gets_a_warning() {
             without_rollout,
             "{line}"
         );
-        assert_eq!(
-            turn.list_warnings(true, false).len(),
-            with_rollout,
-            "{line}"
-        );
+        assert_eq!(turn.list_warnings(true, true).len(), with_rollout, "{line}");
     }
 }
 
@@ -332,20 +328,26 @@ fn the_digest_text_of_a_template_is_that_of_0_3_0_unless_a_later_key_is_used() {
 }
 
 #[test]
-fn vars_keep_their_order_and_make_a_hook_strict() {
-    let read = |lines: &str| {
-        parse(&format!("{TEMPLATE_HOOK}{lines}"))
-            .expect("a hook")
-            .files
-    };
+fn vars_keep_their_order() {
+    let text = format!("{TEMPLATE_HOOK}vars: [b/all.yml, '/a/${{host}}.yml']");
+    let files = parse(&text).expect("a hook").files;
 
-    let files = read("vars: [b/all.yml, '/a/${host}.yml']");
     let keys: Vec<_> = files.vars.iter().map(|key| key.as_str()).collect();
     assert_eq!(keys, ["/b/all.yml", "/a/${host}.yml"]);
+}
 
-    assert!(files.is_strict);
-    assert!(!read("").is_strict);
-    assert!(!read("vars: /a/v\nstrict: false").is_strict);
+#[test]
+fn only_a_converted_resource_is_not_strict_by_default() {
+    let converted = TEMPLATE_HOOK.replace("x}", "'{% set confd = confd_resource(keys=[]) %}'}");
+    for (hook, line, expected) in [
+        (TEMPLATE_HOOK, "", true),
+        (TEMPLATE_HOOK, "strict: false", false),
+        (converted.as_str(), "", false),
+        (converted.as_str(), "strict: true", true),
+    ] {
+        let text = format!("{hook}{line}");
+        assert_eq!(parse(&text).expect(&text).is_strict(), expected, "{text}");
+    }
 }
 
 #[test]
@@ -439,16 +441,6 @@ fn fragile_commands_get_advice() {
         ("command: systemctl restart a@$ETCD_WATCH_VALUE", ""),
         ("command: systemctl reload a; echo restart", ""),
         ("restart: a", ""),
-        (r#"command: "a\nb""#, "command"),
-        (r#"command: "set -u\na\nb""#, "command"),
-        (r#"command: [bash, -c, "a\nb"]"#, "command"),
-        (r#"command: [bash, -ec, "a\nb"]"#, ""),
-        (r#"command: [python3, -c, "a\nb"]"#, ""),
-        (r#"command: "set -eu\na\nb""#, ""),
-        (r#"command: "set +e\na\nb""#, ""),
-        (r#"command: "a &&\nb \\\n c\n# d\n""#, ""),
-        ("reload: a\nverify: \"a\\nb\"", "verify"),
-        (r#"files: [{dest: /a, copy: /a, check: "a\nb"}]"#, "check"),
     ] {
         let hook = parse(&format!("key: /a\n{settings}")).expect(settings);
         let advice = list_advice(&hook);

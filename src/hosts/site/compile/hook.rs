@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use oxetcd_base::access::site_layout as layout;
 use oxetcd_base::yaml::strict::needs_escape;
+use oxetcd_fleet::compiled_hook::UNIT_SETTING;
 use oxetcd_hookfile::schema::probe::quote_for_shell;
 use oxetcd_hookfile::schema::site::{DEFAULT_HEALTH_TIMEOUT, WRITTEN_DEFAULT_TIMEOUT};
 
@@ -139,7 +140,7 @@ fn add_units(hook: &mut Value, resolved: &Resolved<'_>, values: &Values<'_>) {
         return;
     };
 
-    hook["site"]["unit"] = json!(first);
+    hook["site"][UNIT_SETTING] = json!(first);
     if !others.is_empty() {
         hook["site"]["more-units"] = json!(others);
     }

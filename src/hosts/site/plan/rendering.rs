@@ -607,7 +607,8 @@ fn read_template(
         dest: template.dest.display().to_string(),
         options: Options {
             is_ansible: template.syntax == Syntax::Ansible,
-            is_strict: hook.files.is_strict,
+            is_strict: hook.is_strict(),
+            ..Options::default()
         },
         environment: hook.environment.iter().cloned().collect(),
     })

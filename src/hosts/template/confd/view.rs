@@ -77,6 +77,9 @@ impl Object for View {
             ("get", [key]) => Value::from_object(self.get(text(key)?).ok_or_else(|| missing(key))?),
             ("getv", [key, default @ ..]) => {
                 let value = self.get(text(key)?).map(|pair| pair.value.into());
+                if value.is_none() {
+                    trace::check_missing(&self.tree, &clean(&format!("{}/{key}", self.prefix)))?;
+                }
                 value.or(to_default(default)?).ok_or_else(|| missing(key))?
             }
             ("gets", [pattern]) => self

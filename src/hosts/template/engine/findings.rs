@@ -5,8 +5,10 @@
 //! or mapping. That callback gets no rendering context in which to store them.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Weak;
 
+use indexmap::IndexMap;
 use minijinja::value::Value;
 use minijinja::{Error, ErrorKind};
 
@@ -55,14 +57,6 @@ pub(super) enum Mistake {
     )]
     NotDirectory,
     #[error(
-        "`loop.previtem` and `loop.nextitem` are always undefined in this hook; set `strict: true`"
-    )]
-    AdjacentItem,
-    #[error(
-        "a macro or `call` block may not see the outer variable `{0}` in this hook; pass it as an argument, or set `strict: true`"
-    )]
-    Uncaptured(String),
-    #[error(
         "the condition tests text, so it is true for \"false\" and \"0\" too; add `| bool` for a flag, or `!= ''` for any text"
     )]
     Condition,
@@ -98,6 +92,10 @@ pub(super) fn explained(message: String) -> Error {
     Error::new(ErrorKind::InvalidOperation, message.clone()).with_source(Explained(message))
 }
 
+/// The results of `combine` and `items2dict`, by memory address. Their equal entries keep the order
+/// in which the template has put them together. Each weak reference keeps its address from being reused.
+pub(super) type ComposedMappings = BTreeMap<usize, Weak<IndexMap<Value, Value>>>;
+
 #[derive(Default)]
 pub(super) struct Findings {
     pub(super) warnings: Vec<Warning>,
@@ -115,6 +113,7 @@ pub(super) struct Findings {
     pub(super) unusable: Option<String>,
     /// Whether a site's template has listed all variables of a host in `hostvars`.
     pub(super) has_listed_host_vars: bool,
+    pub(super) composed: ComposedMappings,
 }
 
 pub(super) struct Warning {

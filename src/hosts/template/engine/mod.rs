@@ -9,6 +9,7 @@
 //!   output.
 //! - `code` and `unknown` analyze the bytecode without running it.
 //! - `backend` tests the addresses of a balancer's backends.
+//! - `ties` orders the entries of a mapping that compare as equal.
 //! - `vars` provides the typed variables.
 //! - `site` runs the templates of a site, whose variables may refer to each other.
 //!
@@ -27,6 +28,7 @@ mod program;
 mod rewrite;
 mod rules;
 pub(super) mod site;
+mod ties;
 mod unknown;
 mod vars;
 
@@ -60,9 +62,10 @@ pub type Variables = Arc<BTreeMap<String, String>>;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Options {
     pub is_ansible: bool,
-    /// Whether `strict` is on, explicitly or by default. Using a value of the wrong type is then an
-    /// error.
+    /// Whether using a value of the wrong type is an error. Otherwise it is accepted in silence.
     pub is_strict: bool,
+    /// Whether `sort` and `dictsort` order a mapping's equal entries by name, instead of as written.
+    pub breaks_ties_by_name: bool,
 }
 
 impl Options {
@@ -70,10 +73,11 @@ impl Options {
     pub(crate) const SITE: Self = Self {
         is_ansible: true,
         is_strict: true,
+        breaks_ties_by_name: false,
     };
 
-    /// Returns whether the template uses neither `strict` nor `syntax: ansible`. Such a template
-    /// lacks `loop.previtem`, `loop.nextitem`, and some outer variables in a macro, and is warned of that.
+    /// Returns whether the template has `strict: false` and the default syntax. Such a template
+    /// lacks `loop.previtem`, `loop.nextitem`, and some outer variables in a macro.
     fn is_lenient(self) -> bool {
         !self.is_strict && !self.is_ansible
     }
@@ -118,9 +122,9 @@ pub(crate) struct Output {
 /// - It has a type mistake, and `strict` is on.
 pub(crate) fn render(input: &Input<'_>) -> Result<Output, RenderError> {
     let Input { name, options, .. } = *input;
-    let mut warnings = check_header(name, input.text, options)?;
+    check_header(name, input.text, options)?;
     let source = Source::prepare(name, input.text, options)?;
-    warnings.extend_from_slice(&source.warnings);
+    let mut warnings = source.warnings.clone();
     let program = Program::compile(name, &source)?;
 
     let mut engine = environment::build(input.tree, input.environment, options);
@@ -165,9 +169,9 @@ pub(crate) fn render(input: &Input<'_>) -> Result<Output, RenderError> {
 ///
 /// The template is not valid, or uses an unknown filter, test or function.
 pub(crate) fn check(name: &str, text: &str, options: Options) -> Result<Vec<String>, RenderError> {
-    let mut warnings = check_header(name, text, options)?;
+    check_header(name, text, options)?;
     let source = Source::prepare(name, text, options)?;
-    warnings.extend_from_slice(&source.warnings);
+    let mut warnings = source.warnings.clone();
     let program = Program::compile(name, &source)?;
     let no_keys = Arc::new(Tree::empty("/", Api::V2, 0));
     let engine = environment::build(&no_keys, &Variables::default(), options);
@@ -197,18 +201,14 @@ pub(crate) fn check_syntax(name: &str, text: &str) -> Result<(), RenderError> {
     Program::compile(name, &source).map(drop)
 }
 
-/// Warns about a `#jinja2:` header in a template without `syntax: ansible`. In strict mode, the header is an error.
-fn check_header(name: &str, text: &str, options: Options) -> Result<Vec<String>, RenderError> {
-    if options.is_ansible || !text.starts_with("#jinja2:") {
-        return Ok(Vec::new());
+/// Refuses a `#jinja2:` header in a strict template without `syntax: ansible`.
+fn check_header(name: &str, text: &str, options: Options) -> Result<(), RenderError> {
+    if options.is_ansible || !options.is_strict || !text.starts_with("#jinja2:") {
+        return Ok(());
     }
 
     let message = "the `#jinja2:` header is only text in this syntax; set `syntax: ansible`, or remove the line";
-    let message = locate(name, 1, message);
-    if options.is_strict {
-        return Err(RenderError::new(message));
-    }
-    Ok(vec![message])
+    Err(RenderError::new(locate(name, 1, message)))
 }
 
 fn locate(name: &str, line: usize, message: &str) -> String {

@@ -14,7 +14,7 @@ use super::code::TruthTest;
 use super::document::DocumentBuilder;
 use super::findings::{self, Mistake};
 use super::rules::{Rules, is_number, list_items, require_number};
-use super::{Options, line_breaks};
+use super::{Options, line_breaks, ties};
 
 /// The name of the internal Jinja test and filter that are inserted into templates to check types:
 ///
@@ -250,9 +250,12 @@ impl Probe<Action> {
         self.rules
             .check_filter(short_name, input, operands.get(1..).unwrap_or_default())?;
 
+        let breaks_ties = self.mode.options.breaks_ties_by_name;
         let mut apply = |operands: &[Value]| state.apply_filter(name, operands);
         let result = match short_name {
             "replace" if self.mode.marks_line_breaks => apply(&line_breaks::remove_marks(operands)),
+            "combine" | "items2dict" if breaks_ties => apply(operands).inspect(ties::note_composed),
+            "dictsort" | "sort" if breaks_ties => apply(&ties::presort(short_name, operands)),
             "dictsort" | "sort" | "tojson" => findings::ignore_listing(|| apply(operands)),
             _ => apply(operands),
         };

@@ -105,7 +105,7 @@ impl<'s> Program<'s> {
         let binary = trace::take_binary();
         let mut result = result.map_err(|error| self.describe(input.name, &error));
         if result.is_ok() {
-            self.warn_of_unreached_conditions(input.tree);
+            self.warn_of_unreached_conditions(input.tree, input.options);
         }
 
         // Fail if the template read an unsupported value from `vars`, such as one encrypted by
@@ -185,7 +185,7 @@ impl<'s> Program<'s> {
     ///
     /// Includes conditions in branches that were skipped on this host, because another host may run
     /// those branches.
-    fn warn_of_unreached_conditions(&self, tree: &Tree) {
+    fn warn_of_unreached_conditions(&self, tree: &Tree, options: Options) {
         for code in self.list_code() {
             for (pc, instruction) in code.iter() {
                 if matches!(instruction, Instruction::CallFunction("get", _))
@@ -194,12 +194,8 @@ impl<'s> Program<'s> {
                     && let Ok(key) = tree.watched(key)
                     && let Some(value) = tree.find(&key).and_then(|node| trace::read(node))
                 {
-                    // Use non-strict options, so that the check only records a warning and cannot fail.
-                    let rules = Rules {
-                        line: code.line(pc),
-                        options: Options::default(),
-                    };
-                    let _ = rules.check_condition(&Value::from(value));
+                    let line = code.line(pc);
+                    Rules { line, options }.check_unreached_condition(&Value::from(value));
                 }
             }
         }

@@ -30,7 +30,7 @@ pub(super) const NO_SLOT: u8 = u8::MAX;
 /// Common filters and tests that are not wrapped in a runtime check (a probe), to save time. They
 /// need no type check, and no tracking of which key their result came from.
 const UNPROBED_FILTERS: [&str; 5] = ["bool", "d", "default", "float", "int"];
-const UNPROBED_TESTS: [&str; 5] = ["address", "defined", "host", "name", "undefined"];
+const UNPROBED_TESTS: [&str; 6] = ["address", "defined", "host", "ip", "name", "undefined"];
 
 /// A source of instructions to insert before the one at a position. Their jumps refer to the original positions.
 pub(super) type Prelude = for<'s> fn(Code<'_, 's>, u32) -> Vec<Instruction<'s>>;
@@ -65,7 +65,9 @@ impl<'s> Rewriter<'_, 's> {
                 patch.check_top(Check::Known(Mistake::NotDirectory));
                 patch.instructions.push(Instruction::DiscardTop);
             }
-            if let Some(uncaptured) = code.find_uncaptured_names(pc) {
+            if !self.mode.options.is_lenient()
+                && let Some(uncaptured) = code.find_uncaptured_names(pc)
+            {
                 self.complete_closure(&mut patch, &uncaptured);
             }
             if let Some(prelude) = self.prelude {
@@ -107,22 +109,12 @@ impl<'s> Rewriter<'_, 's> {
     }
 
     /// Adds the outer variables that MiniJinja leaves out of a macro's closure, such as one that the
-    /// macro only slices. A lenient template gets a warning instead.
+    /// macro only slices.
     fn complete_closure(&self, patch: &mut Patch<'s>, uncaptured: &Names<'s>) {
-        let is_lenient = self.mode.options.is_lenient();
-
         for &name in uncaptured.read.union(&uncaptured.called) {
             // A macro sees `vars` and the functions without a closure.
-            let is_set_by_template = self.names.assigned.contains(name);
-
-            if !is_lenient && (is_set_by_template || name == "loop") {
+            if self.names.assigned.contains(name) || name == "loop" {
                 patch.instructions.push(Instruction::Enclose(name));
-            } else if is_set_by_template && !uncaptured.assigned.contains(name) {
-                patch
-                    .instructions
-                    .push(Instruction::LoadConst(Value::from(true)));
-                patch.check_top(Check::Known(Mistake::Uncaptured(name.to_owned())));
-                patch.instructions.push(Instruction::DiscardTop);
             }
         }
     }
@@ -214,7 +206,6 @@ impl<'s> Patch<'s> {
             I::GetAttr("previtem" | "nextitem")
                 if self.mode.options.is_lenient() && code.variable(pc - 1) == Some("loop") =>
             {
-                self.check_top(Check::Known(Mistake::AdjacentItem));
                 self.instructions
                     .extend([I::DiscardTop, I::LoadConst(Value::UNDEFINED)]);
             }

@@ -51,13 +51,19 @@ pub(super) struct Rules {
 }
 
 impl Rules {
-    /// Reports a type mistake: as an error in a strict hook, and otherwise as a warning.
+    /// Fails with a type mistake, unless the hook has `strict: false`.
     pub(super) fn report(self, mistake: Mistake, value: &Value) -> Checked {
         if self.options.is_strict {
             return Err(mistake.to_error(value));
         }
-        findings::warn(self.line, mistake, value);
         Ok(())
+    }
+
+    /// Warns of a likely mistake whose present result may be right, unless the hook has `strict: false`.
+    fn warn(self, mistake: Mistake, value: &Value) {
+        if self.options.is_strict {
+            findings::warn(self.line, mistake, value);
+        }
     }
 
     /// Returns whether `value` is a string that satisfies `has_form`.
@@ -78,17 +84,26 @@ impl Rules {
         if self.is_text(value, means_false) {
             return self.report(Mistake::Condition, value);
         }
-        if self.is_text(value, |text| matches!(text.trim(), "[]" | "{}" | "null")) {
+        if self.is_text(value, means_nothing) {
             return self.report(Mistake::Unparsed, value);
         }
 
         // Warn if a key's string value, such as "true", is used as a condition. That works only by
-        // accident, because "false" is truthy too. Do not fail even with `strict`, because the
+        // accident, because "false" is truthy too. Do not fail, because the
         // current output is correct.
         if self.is_text(value, means_true) && is_from_key(value) {
-            findings::warn(self.line, Mistake::Condition, value);
+            self.warn(Mistake::Condition, value);
         }
         Ok(())
+    }
+
+    /// Warns of a condition that would test a flag or an empty list as text, if it were reached.
+    pub(super) fn check_unreached_condition(self, value: &Value) {
+        if self.is_text(value, |text| means_false(text) || means_true(text)) {
+            self.warn(Mistake::Condition, value);
+        } else if self.is_text(value, means_nothing) {
+            self.warn(Mistake::Unparsed, value);
+        }
     }
 
     pub(super) fn check_addition(self, left: &Value, right: &Value) -> Checked {
@@ -309,14 +324,14 @@ impl Rules {
             return self.check_condition(input);
         }
 
-        // Warn about double encoding: the key's value is already JSON or YAML. This is not an error
-        // even with `strict`, because some programs expect a document nested inside a string.
+        // Warn about double encoding: the key's value is already JSON or YAML. This is not an error,
+        // because some programs expect a document nested inside a string.
         let is_encoder = matches!(
             name,
             "to_json" | "to_nice_json" | "to_yaml" | "to_nice_yaml"
         );
         if is_encoder && trace::is_key_value(input) && self.is_text(input, is_collection_text) {
-            findings::warn(self.line, Mistake::EncodedTwice, input);
+            self.warn(Mistake::EncodedTwice, input);
         }
 
         if input.as_object().is_none() {
@@ -389,7 +404,7 @@ impl Rules {
 
 /// Fails if `value` is a string, with an error that suggests converting it to a number.
 ///
-/// This check also applies to hooks without `strict`. To avoid breaking their templates, call it
+/// This check also applies to hooks with `strict: false`. To avoid breaking their templates, call it
 /// only before an operation that would reject a string anyway.
 pub(super) fn require_number(value: &Value) -> Checked {
     if value.as_str().is_some() {
@@ -459,7 +474,7 @@ fn list_fields(list: &Value, path: Value) -> impl Iterator<Item = Value> {
 }
 
 /// Returns the keyword argument `name`, or the undefined value if it was not passed.
-fn find_keyword(arguments: &[Value], name: &str) -> Value {
+pub(super) fn find_keyword(arguments: &[Value], name: &str) -> Value {
     let keywords = arguments.last().filter(|last| last.is_kwargs());
     keywords
         .and_then(|keywords| keywords.get_attr(name).ok())
@@ -492,6 +507,10 @@ pub(super) fn means_false(text: &str) -> bool {
 
 fn means_true(text: &str) -> bool {
     is_among(text, &["true", "yes", "on"])
+}
+
+fn means_nothing(text: &str) -> bool {
+    matches!(text.trim(), "[]" | "{}" | "null")
 }
 
 fn is_flag(text: &str) -> bool {

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use serde::{Deserialize, Serialize};
+
 use oxetcd_client::error_code::{NOT_A_DIRECTORY, NOT_FOUND};
 use oxetcd_client::{Client, Error, Get};
 use oxetcd_fleet::rollout::Gap;
@@ -10,7 +12,7 @@ use oxetcd_fleet::rollout::Gap;
 use super::subject::Subject;
 
 /// The part of a hook's keys that a listing covers, given the user's read permissions.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Coverage {
     #[default]
     Whole,

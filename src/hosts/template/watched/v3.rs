@@ -182,6 +182,31 @@ pub async fn has_keys_below(client: &Client, subject: &Subject) -> Result<bool, 
     Ok(count(client, &below).await? > 0)
 }
 
+/// Returns a key that begins with the key of `subject` without being below it, such as `app/node-1` for `app/node-`.
+pub async fn find_longer_key(client: &Client, subject: &Subject) -> Result<Option<String>, Error> {
+    if subject.key.is_empty() || subject.key.ends_with('/') {
+        return Ok(None);
+    }
+
+    // Such keys sort before and after those below the key.
+    let [exact, below] = to_ranges(subject);
+    let before = (format!("{}\0", subject.key).into(), below.key);
+    let after = (below.range_end, prefix_end(&exact.key));
+    for (key, range_end) in [before, after] {
+        let request = RangeRequest {
+            key,
+            range_end,
+            keys_only: true,
+            limit: 1,
+            ..RangeRequest::default()
+        };
+        if let Some(found) = client.call(&request).await?.kvs.first() {
+            return Ok(Some(String::from_utf8_lossy(&found.key).into_owned()));
+        }
+    }
+    Ok(None)
+}
+
 /// Converts a v3 revision to `u64`, the type that hooks use for both indices and revisions. A
 /// negative revision becomes 0.
 pub fn to_index(revision: i64) -> u64 {

@@ -169,18 +169,20 @@ impl<'a> Checker<'a> {
         changes
     }
 
-    /// Warns of settings that are valid, but probably mistakes.
+    /// Refuses the settings that hosts would refuse, and warns of those that are probably mistakes.
     pub(super) fn check_settings(&mut self, definition: &Definition) {
-        let severity = if self.wanted.contains_key(definition.key.as_str()) {
-            Severity::Warning
+        let (refusal, severity) = if self.wanted.contains_key(definition.key.as_str()) {
+            (Severity::Error, Severity::Warning)
         } else {
-            Severity::Existing
+            (Severity::Existing, Severity::Existing)
         };
 
+        let braces = definition.hook.list_literal_braces().into_iter();
         let warnings = definition.hook.list_setting_warnings().into_iter();
         let advice = list_advice(&definition.hook).into_iter();
         let rated = warnings
             .map(|warning| (severity, warning))
+            .chain(braces.map(|mistake| (refusal, mistake)))
             .chain(advice.map(|warning| (Severity::Existing, warning)));
 
         for (severity, warning) in rated {

@@ -17,6 +17,9 @@ use super::reads::{Reads, Target};
 /// templates, because it parses as a number, as a boolean and as JSON.
 const STAND_IN: &[u8] = b"1";
 
+/// The value that replaces [`STAND_IN`] if the template uses it as text, as in `certificate + key`.
+const TEXT_STAND_IN: &[u8] = b"text";
+
 /// The keys that one hook would see after the change.
 #[derive(Default)]
 pub(super) struct HookKeys {
@@ -25,7 +28,7 @@ pub(super) struct HookKeys {
     pub(super) unreadable: Vec<Subject>,
     /// The prefixes of the change, below which all keys are known.
     owned: Vec<String>,
-    /// The keys whose value is [`STAND_IN`].
+    /// The keys whose value is a stand-in.
     stand_ins: BTreeSet<String>,
 }
 
@@ -142,8 +145,21 @@ impl HookKeys {
 
     /// Returns whether `message` is about a stand-in, and so might not occur with the real value.
     pub(super) fn is_about_stand_in(&self, message: &str) -> bool {
+        self.find_stand_in(message).is_some()
+    }
+
+    /// Gives the stand-in that a type mistake blames a value that is no number. Returns whether that has changed it.
+    pub(super) fn make_stand_in_text(&mut self, mistake: &str) -> bool {
+        let Some(key) = self.find_stand_in(mistake).cloned() else {
+            return false;
+        };
+        let before = self.values.insert(key, TEXT_STAND_IN.to_vec());
+        before.as_deref() != Some(TEXT_STAND_IN)
+    }
+
+    fn find_stand_in(&self, message: &str) -> Option<&String> {
         let mut keys = self.stand_ins.iter();
-        keys.any(|key| message.ends_with(&format!("(key {})", excerpt(key))))
+        keys.find(|key| message.ends_with(&format!("(key {})", excerpt(key))))
     }
 
     fn is_owned(&self, key: &str) -> bool {

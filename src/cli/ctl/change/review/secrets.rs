@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use oxetcd_agent::hook::{SECRETS_PREFIX, is_public_pem};
+use oxetcd_agent::hook::{SECRETS_PREFIX, fetch_marks, is_marked, is_public_pem};
 use oxetcd_client::Client;
-use oxetcd_fleet::history::{HistoryQuery, PlannedChange, WantedKeys};
+use oxetcd_fleet::history::{PlannedChange, WantedKeys};
 use oxetcd_fleet::hook_keys::{HookGroup, to_hook_name};
 use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_template::watched::tree::{clean, is_within};
@@ -80,10 +80,6 @@ impl Checker<'_> {
                 sources.insert(&copy.source.key);
             }
             sources.retain(|key| hook.is_changed || self.is_changed(key));
-            if sources.len() > 1 {
-                self.keep_possible_secrets(&copy.source.key, &mut sources)
-                    .await;
-            }
 
             if let Some(index) = copy.index
                 && let Some((finding, secret)) =
@@ -94,18 +90,26 @@ impl Checker<'_> {
         }
     }
 
-    /// Removes the keys below `prefix` that are not secret, with one request instead of one for each.
-    async fn keep_possible_secrets(&self, prefix: &str, keys: &mut BTreeSet<&str>) {
-        if self.proposal.is_secret || is_within(&clean(prefix), SECRETS_PREFIX) {
-            return;
-        }
+    /// Finds out which known keys of the hook are secret, with one request for each key that it watches.
+    async fn learn_secrecy(&mut self, hook: &CheckedHook, keys: &HookKeys) {
+        for subject in &hook.subjects {
+            let known = keys.values.keys().filter(|key| subject.has_key(key));
+            let unasked = Vec::from_iter(known.filter(|key| !self.secrecy.contains_key(*key)));
+            if unasked.is_empty() {
+                continue;
+            }
 
-        let query = HistoryQuery::last_change_of(self.proposal.wanted.api, prefix);
-        let Ok(page) = Box::pin(self.client.fetch_history(&query)).await else {
-            return;
-        };
-        if page.is_secret != Some(true) {
-            keys.retain(|key| page.secret_below.iter().any(|mark| is_within(key, mark)));
+            let find_unmarked = |marks: &[String]| {
+                let key = unasked.iter().find(|key| !is_marked(&clean(key), marks))?;
+                Some(String::clone(key))
+            };
+            let marks = Box::pin(fetch_marks(self.client, subject, find_unmarked))
+                .await
+                .ok();
+            for key in unasked {
+                let is_secret = marks.as_ref().map(|marks| is_marked(&clean(key), marks));
+                self.secrecy.insert(key.clone(), is_secret);
+            }
         }
     }
 
@@ -146,6 +150,9 @@ impl Checker<'_> {
             return None;
         }
 
+        if sources.len() > 1 {
+            self.learn_secrecy(hook, keys).await;
+        }
         for &key in sources {
             let is_public = keys
                 .values

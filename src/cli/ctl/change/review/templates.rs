@@ -111,13 +111,13 @@ impl Checker<'_> {
         for template in &templates {
             keys.add_stand_ins(&template.reads);
         }
-        let keys = &*keys;
-        let tree = self.build_hook_tree(hook, keys);
+        let mut tree = self.build_hook_tree(hook, keys);
 
         let mut seen_vars = BTreeSet::new();
         for host in &hook.hosts {
             let vars = hook.inputs.vars.iter();
-            let documents = vars.map(|key| keys.values.get(&key.replace(HOST, &host.name)));
+            let documents =
+                vars.map(|key| keys.values.get(&key.replace(HOST, &host.name)).cloned());
             let has_new_vars = seen_vars.insert(Vec::from_iter(documents));
             let mut selected = templates.clone();
             selected.retain(|template| has_new_vars || template.reads.has_host);
@@ -131,7 +131,15 @@ impl Checker<'_> {
                 },
                 ..Job::default()
             };
-            let messages = run_all(hook, &selected, &mut job, &tree, Some(self.deadline));
+            let mut messages = run_all(hook, &selected, &mut job, &tree, Some(self.deadline));
+
+            // A type mistake that only a stand-in causes would hide the real ones after it.
+            while messages.failures.iter().any(|(_, error)| {
+                error.is_template_mistake() && keys.make_stand_in_text(&error.to_string())
+            }) {
+                tree = self.build_hook_tree(hook, keys);
+                messages = run_all(hook, &selected, &mut job, &tree, Some(self.deadline));
+            }
 
             let origin = format!("a template of the hook {} on {}", hook.name, host.name);
             self.add_warnings(hook, &messages.warnings, keys, &origin)
@@ -363,6 +371,7 @@ fn to_job_template(hook: &CheckedHook, template: &CheckedTemplate) -> JobTemplat
         options: Options {
             is_ansible: template.is_ansible,
             is_strict: hook.inputs.is_strict,
+            ..Options::default()
         },
         environment: environment.collect(),
     }

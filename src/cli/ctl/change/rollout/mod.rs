@@ -1,6 +1,7 @@
 //! `etcdctl rollout`: shows, pauses, resumes and waits for the changes that hosts apply in turns.
 
 mod operator;
+mod plain_restart;
 pub(crate) mod restart;
 mod wait;
 

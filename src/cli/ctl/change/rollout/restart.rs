@@ -1,4 +1,4 @@
-//! `etcdctl restart`: runs a hook's command on its hosts in turns, without a change of files.
+//! `etcdctl restart`: runs a state hook's command on its hosts, without a change of files.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use oxetcd_fleet::rollout::{Group, ListedRollout, Overview, RestartRequest};
 use oxetcd_rollout::verdict::ChangeFault;
 
 use super::operator::explain_refusal;
-use super::timeout_option;
+use super::{plain_restart, timeout_option};
 use crate::frame::args;
 use crate::frame::session::{self, Session};
 use crate::frame::site_names::{find_service, name_keys_of};
@@ -21,17 +21,18 @@ use crate::wait::explain::{describe, to_line};
 use crate::wait::follow::AwaitedHooks;
 use crate::wait::keys_report::KeysReport;
 use crate::wait::observer::await_keys;
+use crate::wait::own_hook::refuse_own_hook;
 use crate::wait::selection::RolloutSelection;
 use crate::wait::steps::{StepDisplay, show_output_option};
 use crate::{Exit, GlobalOptions};
 
 pub(crate) fn command() -> Command {
     Command::new("restart")
-        .about("Restart a site's service, or run a hook's command, on its hosts in turns.")
+        .about("Restart a site's service, or run a state hook's command again, on all its hosts.")
         .after_help(
             "Example: etcdctl restart web\n\n\
              Exits with 5, and names the hosts that have not restarted, if one fails, is drained or silent, or the time is over.\n\
-             For a hook of your own, it needs the setting rollout, and write permission for the hook's first key.",
+             The hosts take turns if they do so for a change. For a hook of your own, it needs write permission for the hook's first key.",
         )
         .args([
             args::required("hook", "SERVICE", "Name of a service of the site, or of a hook."),
@@ -49,15 +50,30 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     let limit = global.timeout.take();
 
     session::run(&global, async |session| {
-        let overview = session.client.fetch_rollouts().await?;
-        let mut overview = RolloutSelection::read(matches).filter(overview)?;
+        let hook = args::text(matches, "hook").unwrap_or_default();
+        refuse_own_hook(session, [&hook.to_owned()])?;
+
+        let selection = RolloutSelection::read(matches);
+        let overview = selection.filter(session.client.fetch_rollouts().await?);
+        if !overview
+            .as_ref()
+            .is_ok_and(|found| !found.rollouts.is_empty())
+        {
+            let groups = plain_restart::find_groups(session, hook, &selection).await?;
+            match Vec::from_iter(&groups).as_slice() {
+                [] => {}
+                [group] => return Box::pin(plain_restart::run(session, group, limit)).await,
+                several => return Err(refuse_ambiguity(several.iter().copied())),
+            }
+        }
+
+        let mut overview = overview?;
         if let Some(site) = &global.site
             && args::text(matches, "key").is_none()
         {
             select_in_site(&mut overview, site);
         }
 
-        let hook = args::text(matches, "hook").unwrap_or_default();
         if let Some(site) = &global.site
             && overview.rollouts.is_empty()
         {
@@ -97,17 +113,20 @@ fn find_only_rollout<'a>(overview: &'a Overview, hook: &str) -> Result<&'a Liste
     match overview.rollouts.as_slice() {
         [rollout] => Ok(rollout),
         [] => Err(Exit::refused(format!(
-            "no hook {} with rollout is registered, or this user may not read its key: see etcdctl rollout status",
+            "no host reports a state hook {}, or this user may not read its key: see etcdctl host list",
             to_line(hook)
         ))),
-        several => {
-            let names = Vec::from_iter(several.iter().map(|rollout| describe(&rollout.group)));
-            Err(Exit::refused(format!(
-                "several hooks have that name: {}; add the key of one of them, or --api, or --site",
-                names.join(", ")
-            )))
-        }
+        several => Err(refuse_ambiguity(
+            several.iter().map(|rollout| &rollout.group),
+        )),
     }
+}
+
+fn refuse_ambiguity<'a>(groups: impl Iterator<Item = &'a Group>) -> Exit {
+    Exit::refused(format!(
+        "several hooks have that name: {}; add the key of one of them, or --api, or --site",
+        Vec::from_iter(groups.map(describe)).join(", ")
+    ))
 }
 
 async fn request(session: &Session, group: &Group) -> Result<(), Exit> {

@@ -7,6 +7,7 @@ use std::path::Path;
 use serde_json::json;
 
 use oxetcd_base::util::plural::counted;
+use oxetcd_base::util::size::format_bytes;
 use oxetcd_lifecycle::backup::Backup;
 use oxetcd_lifecycle::upstream::etcd3::{self, Origin};
 use oxetcd_system::host::stderr;
@@ -109,7 +110,7 @@ pub(super) fn print_summary(backup: &Backup, origin: &Origin, format: Output) ->
         users.to_string(),
         roles.to_string(),
         String::from(if access.is_enabled { "on" } else { "off" }),
-        table::format_bytes(bytes),
+        format_bytes(bytes),
     ];
     let json = json!({
         "etcd": { "version": origin.version, "users": users, "roles": roles, "authEnabled": access.is_enabled },

@@ -16,6 +16,7 @@ use oxetcd_base::util::plural::counted;
 use oxetcd_client::error_code::{NOT_FOUND, UNAUTHORIZED};
 use oxetcd_client::v3::Error as V3Error;
 use oxetcd_client::{Answer, Error, Get, Request, clean_key};
+use oxetcd_lifecycle::diagnosis::metrics::Metrics;
 use oxetcd_lifecycle::upstream::data_dir::find_v3_keys;
 use oxetcd_system::host::atomic_file::{AtomicFile, PRIVATE};
 use oxetcd_system::host::stderr;
@@ -26,7 +27,6 @@ use super::keys_format::to_keys_file;
 use super::v3::order::Order;
 use super::v3::{self, Apis, Data, Keyspace};
 use super::{data_dir, exposure, marks, overwrite};
-use crate::cluster::health::metrics::Metrics;
 use crate::frame::args;
 use crate::frame::output_file::refuse_credential;
 use crate::frame::session::{self, Session};
@@ -80,7 +80,7 @@ pub(crate) fn command() -> Command {
              etcdctl export --format keys /config/app > keys.yaml\n  \
              etcdctl export --data-dir /var/lib/etcd/default tree.json\n\
              \n\
-             Works with any server that has the v2 API, and with etcd 3.4 and later. The export contains directories, \
+             Works with any server that has the v2 API, and with etcd 3.3 and later. The export contains directories, \
              values, TTLs, leases and the order of leased keys, but no indices or revisions of keys. It fails if the server \
              may have v3 keys that cannot be read; --api and --prefix select a part. The keys of the cluster itself in /_etcd are omitted. Servers other than oxetcd \
              do not list hidden keys (those that begin with _): except for /_coreos.com and \
@@ -312,7 +312,7 @@ async fn read(
     apis: Apis,
     local: bool,
 ) -> Result<(Dump, Gaps), Exit> {
-    let version = session.fetch("/version").await?;
+    let version = session.client.fetch_version().await?;
     let is_etcd_3 = !version.is_oxetcd && oxetcd_client::v3::is_etcd_3(&version.body);
     let mut dump = Dump {
         server: String::from_utf8_lossy(&version.body).trim().to_owned(),
@@ -360,7 +360,7 @@ async fn read(
             Err(V3Error::Client(error)) if !matches!(error, Error::InvalidResponse { .. }) => {
                 return Err(error.into());
             }
-            Err(error) => return Err(explain_v3(&error, is_etcd_3, is_optional)),
+            Err(error) => return Err(explain_v3(&error, is_optional)),
         }
     }
     if !has_tree && dump.v3.is_none() && dump.prefix != "/" {
@@ -374,9 +374,12 @@ async fn read(
     {
         gaps.marks_error = Some(exit);
     }
-    // The v3 API needs a quorum for this, which `local` must not wait for.
-    dump.access_control = exposure::has_v2_access_control(session).await
-        || is_etcd_3 && apis.v3 && !local && exposure::has_v3_access_control(session).await;
+
+    // Ask the v3 API too if it has its own access control, or if the v2 API may be off. That needs a
+    // quorum, which `local` must not wait for.
+    let asks_v3 = dump.v3.is_some() && (is_etcd_3 || !has_tree) && !local;
+    dump.access_control = exposure::has_v2_access_control(session).await?
+        || asks_v3 && exposure::has_v3_access_control(session).await?;
 
     // In etcd 3, each API has its own users. Listing those of v3 needs a quorum, which `local` must not wait for.
     let needs_v3_users = apis.v3 && (is_etcd_3 || !has_tree);
@@ -389,8 +392,8 @@ async fn read(
     Ok((dump, gaps))
 }
 
-/// Returns whether a server that did not serve its v3 keys has none. Its refusal alone does not show that: its gateway may be
-/// off, or a proxy may not pass the request.
+/// Returns whether a server that did not serve its v3 keys has none. Its refusal alone does not show that: a proxy may not
+/// pass the request.
 async fn lacks_v3(session: &Session, version: &Answer, error: &V3Error) -> bool {
     if !version.is_oxetcd {
         // An error with a gRPC status comes from the v3 API.
@@ -419,15 +422,14 @@ async fn lacks_v3(session: &Session, version: &Answer, error: &V3Error) -> bool 
 }
 
 /// Returns the error for v3 keys that cannot be read, with the remedies.
-fn explain_v3(error: &V3Error, is_etcd_3: bool, has_tree: bool) -> Exit {
+fn explain_v3(error: &V3Error, has_tree: bool) -> Exit {
     let remedy = match error {
         _ if error.is_unauthorized() => {
             "; use a user who may read them all, or --prefix with a part that this user may read"
         }
-        V3Error::NotServed(_) | V3Error::Client(_) => "; a proxy must pass the paths below /v3/",
+        V3Error::NotServed(_) | V3Error::Client(_) => "; a proxy must pass gRPC",
         V3Error::Status { .. } | V3Error::Compacted(_) | V3Error::Replaced(_) => "",
     };
-    let remedy = v3::advise_gateway(error, is_etcd_3).unwrap_or(remedy);
     let mut text = format!("cannot export the v3 keys: {error}{remedy}");
     if has_tree {
         text += &format!("; {ONLY_TREE}");

@@ -1,11 +1,13 @@
 //! Keeps `etcdctl import` from copying protected keys into a cluster in which other hosts could read them.
 
+use std::fmt::Display;
+
 use clap::{Arg, ArgMatches};
 use serde_json::Value;
 
 use oxetcd_base::cluster::Address;
 use oxetcd_base::proto::AuthStatusRequest;
-use oxetcd_client::Answer;
+use oxetcd_client::{Answer, Fault};
 
 use crate::Exit;
 use crate::cluster::members;
@@ -29,7 +31,7 @@ pub(super) async fn check_target(session: &Session, matches: &ArgMatches) -> Res
         return Ok(());
     }
 
-    let response = session.fetch(V2_STATUS_PATH).await?;
+    let response = fetch_v2_status(session).await?;
     if !response.is_oxetcd || parse_v2_status(&response) != Some(false) {
         return Ok(());
     }
@@ -46,18 +48,41 @@ pub(super) async fn check_target(session: &Session, matches: &ArgMatches) -> Res
 }
 
 /// Returns whether the v2 API shows that access control is on. For oxetcd, that holds for both APIs.
-pub(super) async fn has_v2_access_control(session: &Session) -> bool {
-    let response = session.fetch(V2_STATUS_PATH).await;
-    response.is_ok_and(|response| parse_v2_status(&response) == Some(true))
+pub(super) async fn has_v2_access_control(session: &Session) -> Result<bool, Exit> {
+    let response = fetch_v2_status(session).await?;
+    let is_denied = matches!(response.status, 401 | 403);
+    Ok(is_denied || parse_v2_status(&response) == Some(true))
 }
 
 /// Returns whether the v3 API shows that access control is on. etcd 3.4 lacks the call.
-pub(super) async fn has_v3_access_control(session: &Session) -> bool {
+pub(super) async fn has_v3_access_control(session: &Session) -> Result<bool, Exit> {
     match session.client.call(&AuthStatusRequest {}).await {
-        Ok(status) => status.enabled,
+        Ok(status) => Ok(status.enabled),
         // etcd tells only root, if access control is on.
-        Err(error) => error.is_unauthorized(),
+        Err(error) if error.is_unauthorized() => Ok(true),
+        Err(error) if error.fault() == Fault::Unsupported => Ok(false),
+        Err(error) => Err(refuse_unknown(error)),
     }
+}
+
+async fn fetch_v2_status(session: &Session) -> Result<Answer, Exit> {
+    let response = session
+        .fetch(V2_STATUS_PATH)
+        .await
+        .map_err(refuse_unknown)?;
+    if response.is_unavailable() {
+        let Answer { member, status, .. } = response;
+        return Err(refuse_unknown(format!(
+            "{member} responds with status {status}"
+        )));
+    }
+    Ok(response)
+}
+
+fn refuse_unknown(cause: impl Display) -> Exit {
+    Exit::refused(format!(
+        "cannot tell whether access control is on: {cause}; no key was copied, so repeat the command"
+    ))
 }
 
 fn parse_v2_status(response: &Answer) -> Option<bool> {

@@ -7,6 +7,7 @@ use clap::{ArgMatches, Command, ValueHint, value_parser};
 use serde_json::{Value, json};
 
 use oxetcd_base::util::plural::counted;
+use oxetcd_base::util::size::format_bytes;
 use oxetcd_base::util::user_file;
 use oxetcd_client::{Answer, Request};
 use oxetcd_lifecycle::backup::{self, Backup, Description, Summary, V3Summary};
@@ -201,7 +202,7 @@ async fn save(session: &Session, file: &Path, matches: &ArgMatches) -> Result<()
 /// The checksum suffices for one of a later release, so that upgrading the members does not stop the backups of other hosts.
 fn verify_download(path: &Path, mut file: impl backup::Input) -> Result<(String, Value), Exit> {
     let bytes = file.seek(SeekFrom::End(0)).map_err(cannot_write(path))?;
-    let size = table::format_bytes(bytes);
+    let size = format_bytes(bytes);
     match Description::read_from(path, file) {
         Ok(backup) => {
             let Summary { index, keys, .. } = backup.summary;
@@ -240,7 +241,7 @@ async fn download(
         .client
         .download(&Request::page(page), |piece| {
             written += piece.len() as u64;
-            progress.show_throttled(|| format!("{} saved", table::format_bytes(written)));
+            progress.show_throttled(|| format!("{} saved", format_bytes(written)));
             result = destination.append(&piece);
             result.is_ok()
         })
@@ -417,7 +418,7 @@ fn print_status(file: &Path, format: Output) -> Result<(), Exit> {
         summary.raft_index.to_string(),
         summary.raft_term.to_string(),
         summary.keys.to_string(),
-        table::format_bytes(summary.bytes),
+        format_bytes(summary.bytes),
         summary.members.join(","),
     ];
     let head = ["INDEX", "RAFT INDEX", "TERM", "KEYS", "SIZE", "MEMBERS"];

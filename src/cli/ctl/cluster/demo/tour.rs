@@ -35,7 +35,7 @@ pub(super) fn invite(
 ) -> Result<(), DemoError> {
     sandbox.write_client()?;
     say(&format!(
-        "\nThe cluster stays up. Its console is at\nhttp://{}/mod/dashboard/#changes\n\
+        "\nThe cluster stays up. Its console is at\nhttp://{}/mod/dashboard/\n\
          Try these commands in another terminal:\n\n  \
          cd {}\n  \
          ./etcdctl set /config/app/port 9090 --undo-on-failure\n  \
@@ -131,6 +131,7 @@ async fn kill_leader(sandbox: &Sandbox, hosts: &mut [Host]) -> Result<(), DemoEr
 
     leader.start_member(sandbox)?;
     wait_for_voters(sandbox).await?;
+    wait_for_hooks(sandbox).await?;
     let get = format!(
         "etcdctl -C unix://$PWD/{}/socket get --consistent /message",
         leader.name
@@ -161,6 +162,25 @@ async fn wait_for_voters(sandbox: &Sandbox) -> Result<usize, DemoError> {
             "a leader and two followers",
             "etcdctl -o json status",
             find_leader,
+        )
+        .await
+}
+
+/// Waits until no host reports a fault of its hook. That of a restarted member first has to connect again.
+async fn wait_for_hooks(sandbox: &Sandbox) -> Result<(), DemoError> {
+    let is_well = |host: &&Value| {
+        let mut hooks = host["hooks"].as_array().into_iter().flatten();
+        host["state"] == "reporting" && hooks.all(|hook| hook["level"] == "ok")
+    };
+    let find_all = |list: &Value| {
+        let hosts = list["hosts"].as_array()?;
+        (hosts.iter().filter(is_well).count() == NAMES.len()).then_some(())
+    };
+    sandbox
+        .wait_for(
+            "three connected hooks",
+            "etcdctl -o json host list",
+            find_all,
         )
         .await
 }

@@ -6,8 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use oxetcd_base::util::plural::counted;
 use oxetcd_client::Get;
+use oxetcd_lifecycle::diagnosis::answer::Route;
 
-use super::survey::{self, Answered, Route, Survey};
+use super::survey::{self, Answered, Survey};
 use crate::frame::session::{self, Session};
 use crate::frame::terminal::table;
 use crate::{Exit, GlobalOptions};

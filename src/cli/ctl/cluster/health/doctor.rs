@@ -1,13 +1,18 @@
 //! `etcdctl doctor`: the state of the cluster, checked, with what to do.
 
+use std::cmp::Reverse;
 use std::path::Path;
 
 use clap::{ArgMatches, Command};
 
-use super::diagnosis::diagnose;
-use super::finding::{Finding, Level, finding, name_level};
+use oxetcd_base::util::plural::counted;
+use oxetcd_lifecycle::diagnosis::answer::SPLIT_ADVICE;
+use oxetcd_lifecycle::diagnosis::expiry::CHECK as EXPIRY_CHECK;
+use oxetcd_lifecycle::diagnosis::finding::{Finding, Level, finding};
+use oxetcd_lifecycle::diagnosis::members::{diagnose, lacks_quorum};
+
 use super::rollouts::{HaltDetails, RolloutSurvey};
-use super::survey::{SPLIT_ADVICE, Survey, confirm_quorum};
+use super::survey::{Survey, confirm_quorum};
 use super::{cas, expiry, exposure, fleet, host};
 use crate::cluster::members;
 use crate::frame::args;
@@ -94,24 +99,36 @@ pub(super) async fn examine(
     } else {
         RolloutSurvey::default()
     };
-    let (exposed, managed, halts, hosts) = tokio::join!(
+    let answers = survey.to_answers();
+    let (exposed, mut managed, halts, mut hosts) = tokio::join!(
         exposure::diagnose(session, survey),
-        cas::diagnose(session, survey),
+        cas::diagnose(session, &answers),
         rollouts.diagnose(session, details),
-        fleet::diagnose(session, survey, &rollouts)
+        fleet::diagnose(session, &answers, &rollouts, details)
     );
-    let local = host::diagnose(hooks, &rollouts, &hosts).await;
+    let local = host::diagnose(hooks, &rollouts, &hosts, details).await;
+
+    // That all members have every CA is known only if all have answered.
+    if is_incomplete {
+        managed.retain(|finding| finding.level != Level::Ok);
+    }
 
     // The diagnosis must know of every expiry, because it otherwise says that there is none.
     let (clients, managed): (Vec<_>, Vec<_>) = managed
         .into_iter()
-        .partition(|finding| finding.check == expiry::CHECK);
+        .partition(|finding| finding.check == EXPIRY_CHECK);
     let own = own.into_iter().chain(clients).collect();
+    let of_members = diagnose(&answers, own, has_quorum);
+
+    // Without a quorum, the rollouts cannot be read, and the reports to other members are missing.
+    if lacks_quorum(&of_members) {
+        hosts.retain(|finding| finding.level != Level::Ok);
+    }
 
     let conflicts = survey.conflicts.iter();
     conflicts
         .map(|text| finding(Level::Problem, "cluster id", text, SPLIT_ADVICE))
-        .chain(diagnose(&survey.members, own, has_quorum))
+        .chain(of_members)
         .chain(exposed)
         .chain(managed)
         .chain(halts)
@@ -124,10 +141,13 @@ fn print(format: Output, findings: &[Finding]) -> Result<(), Exit> {
     format.print_report(&format_findings(findings), &findings)
 }
 
-/// Formats a table, with the advice below each finding.
+/// Formats the verdict, and a table that begins with the worst findings and has the advice below each.
 pub(crate) fn format_findings(findings: &[Finding]) -> String {
+    let mut sorted = Vec::from_iter(findings);
+    sorted.sort_by_key(|finding| Reverse(finding.level));
+
     let mut rows = Vec::new();
-    for finding in findings {
+    for finding in sorted {
         let level = name_level(finding.level).to_owned();
         rows.push([level, finding.check.to_owned(), finding.text.clone()]);
         for line in finding.advice.lines() {
@@ -135,5 +155,68 @@ pub(crate) fn format_findings(findings: &[Finding]) -> String {
             rows.push([String::new(), String::new(), advice]);
         }
     }
-    table::aligned(["RESULT", "CHECK", "FINDING"], &rows)
+    let table = table::aligned(["RESULT", "CHECK", "FINDING"], &rows);
+    format!("{}\n{table}", format_verdict(findings))
+}
+
+fn format_verdict(findings: &[Finding]) -> String {
+    let mut counts = Vec::new();
+    for (level, singular, plural) in [
+        (Level::Problem, "problem", "problems"),
+        (Level::Warning, "warning", "warnings"),
+    ] {
+        let count = findings.iter().filter(|found| found.level == level).count();
+        if count > 0 {
+            counts.push(counted(count, singular, plural));
+        }
+    }
+    if counts.is_empty() {
+        return "All checks have passed.".to_owned();
+    }
+
+    let found = format!("Found {}.", counts.join(" and "));
+    if lacks_quorum(findings) {
+        return format!(
+            "The cluster has no quorum, so writes fail and most checks cannot be made. {found}"
+        );
+    }
+    found
+}
+
+/// Returns the name of a severity in the output.
+fn name_level(level: Level) -> &'static str {
+    match level {
+        Level::Ok => "ok",
+        Level::Warning => "warning",
+        Level::Problem => "problem",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_verdict_and_the_worst_findings_come_first() {
+        let passed = finding(Level::Ok, "clocks", "they agree", "");
+        let halt = finding(Level::Problem, "rollouts", "halted", "undo it");
+        let drain = finding(Level::Warning, "hosts", "drained", "");
+        assert_eq!(
+            format_findings(&[passed, drain, halt]),
+            "Found 1 problem and 1 warning.\n\
+             RESULT   CHECK     FINDING\n\
+             problem  rollouts  halted\n                     undo it\n\
+             warning  hosts     drained\n\
+             ok       clocks    they agree\n"
+        );
+    }
+
+    #[test]
+    fn the_verdict_names_a_lost_quorum() {
+        let kept = finding(Level::Ok, "quorum", "3 of 3 members are up", "");
+        assert_eq!(format_verdict(&[kept]), "All checks have passed.");
+
+        let lost = finding(Level::Problem, "quorum", "1 of 3 members is up", "");
+        assert!(format_verdict(&[lost]).starts_with("The cluster has no quorum"));
+    }
 }

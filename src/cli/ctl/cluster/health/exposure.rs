@@ -1,9 +1,9 @@
 //! The check of `doctor` for ports that serve anyone at a public address.
 
 use oxetcd_client::Request;
+use oxetcd_lifecycle::diagnosis::finding::{Finding, Level, finding};
+use oxetcd_lifecycle::diagnosis::metrics::Metrics;
 
-use super::finding::{Finding, Level, finding};
-use super::metrics::Metrics;
 use super::survey::{Survey, TIMEOUT};
 use crate::frame::session::Session;
 

@@ -3,17 +3,17 @@
 use oxetcd_base::util::plural::counted;
 use oxetcd_client::FleetError;
 use oxetcd_client::report::read_own_report_with_hooks;
-use oxetcd_fleet::report::view::{Check, FleetView, Host, Presence, Problem, Role};
+use oxetcd_fleet::report::view::{Check, FleetView, Host, Presence, Role};
 use oxetcd_fleet::report::{self, Report};
 use oxetcd_fleet::rollout::advice::format_host_command;
+use oxetcd_lifecycle::diagnosis::answer::MemberAnswer;
+use oxetcd_lifecycle::diagnosis::finding::{Finding, Level, finding};
+use oxetcd_lifecycle::diagnosis::hosts::{CHECK, list_own_problems, to_finding};
+use oxetcd_lifecycle::diagnosis::reboot_lock;
 
-use super::finding::{Finding, Level, finding};
-use super::rollouts::RolloutSurvey;
-use super::survey::Survey;
-use super::{hook_prefixes, reboot_lock};
+use super::rollouts::{HaltDetails, RolloutSurvey};
+use super::{failing_hooks, hook_prefixes};
 use crate::frame::session::Session;
-
-const CHECK: &str = "hosts";
 
 /// The number of findings that are listed, the worst first; a last one counts the others.
 const FINDINGS_MAX: usize = 20;
@@ -21,11 +21,12 @@ const FINDINGS_MAX: usize = 20;
 /// Names the problems of all hosts. A cluster of etcd gives no finding.
 pub(super) async fn diagnose(
     session: &Session,
-    survey: &Survey,
+    answers: &[MemberAnswer],
     rollouts: &RolloutSurvey,
+    details: HaltDetails,
 ) -> Vec<Finding> {
-    let mut answers = (survey.members.iter()).filter_map(|one| one.answer.as_ref().ok());
-    let has_reports = answers.any(|one| one.metrics.all("oxetcd_hosts").next().is_some());
+    let mut reports = answers.iter().filter_map(|one| one.answer.as_ref().ok());
+    let has_reports = reports.any(|one| one.metrics.all("oxetcd_hosts").next().is_some());
     let view = match session.client.read_fleet().await {
         Ok(view) => view,
         Err(FleetError::Unsupported) if !has_reports => return Vec::new(),
@@ -52,19 +53,16 @@ pub(super) async fn diagnose(
     for host in &mut hosts {
         has_halt |= rollouts.remove_explained(host);
     }
+    let failing = if matches!(details, HaltDetails::Shown) {
+        failing_hooks::list(session, &hosts).await
+    } else {
+        Vec::new()
+    };
+
     let mut findings = Vec::new();
     for host in &hosts {
-        let is_down = |name: &str| {
-            let mut members = survey.members.iter();
-            members.any(|one| one.member.name == name && one.answer.is_err())
-        };
-        // The checks of the members name these.
-        let is_named = |problem: &&Problem| {
-            problem.check == Check::Certificate && host.role.is_member()
-                || problem.check == Check::Silent && is_down(&host.name)
-        };
-        let problems = host.problems.iter().filter(|problem| !is_named(problem));
-        findings.extend(problems.map(|problem| {
+        let problems = list_own_problems(host, answers);
+        findings.extend(problems.into_iter().map(|problem| {
             let mut found = to_finding(host, problem);
             if problem.check == Check::Silent && !host.role.is_member() && !unreached.is_empty() {
                 let others = unreached.join(", ");
@@ -72,6 +70,16 @@ pub(super) async fn diagnose(
                     "it may report to {others}, whose reports {member} lacks; else {}",
                     found.advice
                 );
+            }
+
+            let quoted = failing.iter().find(|hook| {
+                hook.host.name == host.name
+                    && problem
+                        .text
+                        .starts_with(&format!("hook {}:", hook.item.name))
+            });
+            if let Some(hook) = quoted {
+                found.advice = [&hook.output[..], &[found.advice]].concat().join("\n");
             }
             found
         }));
@@ -123,38 +131,4 @@ fn diagnose_own(own: &Report) -> Vec<Finding> {
         findings.push(finding(Level::Ok, CHECK, text, ""));
     }
     findings
-}
-
-fn to_finding(host: &Host, problem: &Problem) -> Finding {
-    let name = &host.name;
-    let advice = match problem.check {
-        Check::Silent if host.role.is_member() => {
-            format!("check that the members reach the peer port of {name}")
-        }
-        Check::Silent => {
-            format!(
-                "on {name}: systemctl status etcd; if it is gone: {}",
-                format_host_command("forget", name)
-            )
-        }
-        Check::Hook => format!(
-            "on {name}: etcdctl hook status, and journalctl -u etcd-hooks; from here: {}",
-            format_host_command("show", name)
-        ),
-        Check::Service => format!("on {name}: systemctl status 'etcd-announce@*'"),
-        Check::Backup => {
-            format!("on {name}: journalctl -u etcd-backup, then systemctl start etcd-backup")
-        }
-        Check::Certificate => format!("renew it, then on {name}: systemctl restart etcd"),
-        Check::Rollout => "see etcdctl rollout status".to_owned(),
-        Check::Name => "give each host its own -name; a worker then needs a join token".to_owned(),
-        Check::Enrolment => "correct that host, or stop its etcd".to_owned(),
-        Check::Client => String::from(
-            "stop that client, or enrol it: etcdctl host add, or for a site's client etcdctl site login --accept-client NAME",
-        ),
-        Check::Report if host.state == Presence::Unknown => format!("upgrade {name}"),
-        Check::Lock | Check::Report => format!("see {}", format_host_command("show", name)),
-    };
-    let text = format!("{name}: {}", problem.text);
-    finding(problem.level, CHECK, text, advice)
 }

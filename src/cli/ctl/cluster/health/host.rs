@@ -8,10 +8,10 @@ use oxetcd_agent::backups::BackupStatus;
 use oxetcd_agent::hook::list_leftovers;
 use oxetcd_agent::hook::status::{self, Condition, HookStatus, Statuses};
 use oxetcd_fleet::rollout::advice::format_command;
+use oxetcd_lifecycle::diagnosis::finding::{Finding, Level, finding};
 
-use super::finding::{Finding, Level, finding};
-use super::rollouts::RolloutSurvey;
-use crate::hook::status::{list_idle_files, read_existing};
+use super::rollouts::{HaltDetails, RolloutSurvey};
+use crate::hook::status::{list_idle_files, quote_output, read_existing};
 
 /// Checks the hooks with this state directory, and the backups. What the host does not use has no finding.
 /// `hosts` has the findings about all hosts, which are not repeated.
@@ -19,6 +19,7 @@ pub(super) async fn diagnose(
     state: &Path,
     rollouts: &RolloutSurvey,
     hosts: &[Finding],
+    details: HaltDetails,
 ) -> Vec<Finding> {
     let mut statuses = read_existing(state);
     if let Ok(statuses) = &mut statuses {
@@ -32,7 +33,14 @@ pub(super) async fn diagnose(
         }
         Err(_) => Vec::new(),
     };
-    let checked = statuses.map(|statuses| hooks(statuses, rollouts));
+    let checked = statuses.map(|mut statuses| {
+        statuses.retain(|name, hook| !rollouts.explains(name, hook));
+        let (level, text, mut advice) = hooks(&statuses)?;
+        if matches!(details, HaltDetails::Shown) {
+            advice += &quote_failures(state, &statuses, hosts);
+        }
+        Some((level, text, advice))
+    });
     let checks = [("hooks", checked), ("backups", backups())];
     checks
         .into_iter()
@@ -78,20 +86,34 @@ fn diagnose_notices(state: &Path, hooks: &Statuses, hosts: &[Finding]) -> Vec<Fi
 /// The level, the finding and the advice of a check, or `None` if there is nothing to check.
 type Checked = Option<(Level, String, String)>;
 
-fn hooks(mut hooks: Statuses, rollouts: &RolloutSurvey) -> Checked {
-    hooks.retain(|name, hook| !rollouts.explains(name, hook));
+/// Returns the output of each failing hook, unless the findings about all `hosts` have it.
+fn quote_failures(state: &Path, hooks: &Statuses, hosts: &[Finding]) -> String {
+    let mut text = String::new();
+    for failure in hooks
+        .keys()
+        .filter_map(|name| status::read_failure(state, name))
+    {
+        let output = Vec::from_iter(quote_output(&failure)).join("\n");
+        if !output.is_empty() && !hosts.iter().any(|known| known.advice.contains(&output)) {
+            text += &format!("\nthe output of {}:\n{output}", failure.hook);
+        }
+    }
+    text
+}
+
+fn hooks(hooks: &Statuses) -> Checked {
     let rated: Vec<_> = hooks.values().map(rate).collect();
     let level = rated.iter().map(|(level, _)| *level).max();
     let remedies: BTreeSet<&str> = rated.into_iter().filter_map(|(_, remedy)| remedy).collect();
     let mut advice =
         Vec::from_iter(["see etcdctl hook status"].into_iter().chain(remedies)).join("; ");
-    for (name, hook) in &hooks {
-        if hook.condition() == Condition::RolledBack {
+    for (name, hook) in hooks {
+        if hook.condition() == Condition::RolledBack || hook.failing_keys > 0 && !hook.stopped {
             advice += "\nto try the same keys again: ";
             advice += &format_command("hook retry", &[name.as_str()], &[]);
         }
     }
-    level.map(|level| (level, status::summarize(&hooks, status::now()), advice))
+    level.map(|level| (level, status::summarize(hooks, status::now()), advice))
 }
 
 /// Returns the severity of a hook's condition, and the remedy if its status does not name one.

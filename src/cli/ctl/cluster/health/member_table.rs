@@ -2,8 +2,11 @@
 
 use serde::Serialize;
 
-use super::metrics::Metrics;
-use super::survey::{self, Answered, Route};
+use oxetcd_base::util::size::format_bytes;
+use oxetcd_lifecycle::diagnosis::answer::{Absence, Route};
+use oxetcd_lifecycle::diagnosis::metrics::Metrics;
+
+use super::survey::Answered;
 use crate::Output;
 use crate::frame::terminal::table;
 
@@ -60,7 +63,7 @@ pub(crate) fn describe(answered: Vec<Answered>, format: Output) -> String {
 
 fn to_status(answered: Answered, last: u64) -> MemberStatus {
     let Answered { member, answer } = answered;
-    let absence = answer.as_ref().err().map_or("", survey::Absence::state);
+    let absence = answer.as_ref().err().map_or("", Absence::state);
     let (state, error) = match answer {
         Ok(report) if report.route == Route::Summary => {
             let note =
@@ -177,8 +180,8 @@ fn to_row(member: &MemberStatus) -> [String; 12] {
         state.term.to_string(),
         state.raft_index.to_string(),
         state.lag.to_string(),
-        if_known(table::format_bytes(state.store_bytes)),
-        if_known(table::format_bytes(state.disk_free_bytes)),
+        if_known(format_bytes(state.store_bytes)),
+        if_known(format_bytes(state.disk_free_bytes)),
         if_known(alarms),
         format_uptime(state.uptime),
         state.version.clone(),

@@ -1,13 +1,15 @@
 //! The check of `doctor` for rollouts. A halt, a stuck wait or a faulty host is one finding, which replaces those of its hosts and hooks.
 
+use std::collections::BTreeSet;
+
 use tokio::time::timeout;
 
 use oxetcd_agent::hook::status::{Condition, HookStatus};
 use oxetcd_fleet::report::view::Host;
 use oxetcd_fleet::rollout::advice::format_unpause;
 use oxetcd_fleet::rollout::{ListedRollout, Overview};
+use oxetcd_lifecycle::diagnosis::finding::{Finding, Level, finding};
 
-use super::finding::{Finding, Level, finding};
 use crate::frame::session::Session;
 use crate::wait::blockers::{Waiters, list_waiting_hooks, list_waiting_reboots};
 use crate::wait::explain::{self, RESPONSE_TIMEOUT, SilentHosts, describe, to_line};
@@ -147,12 +149,21 @@ fn diagnose_hosts(rollout: &ListedRollout, silent: &SilentHosts) -> Vec<Finding>
         report(rate(&waiters), &waiters.describe(silent), "");
     }
 
-    if let Some(note) = explain::describe_files(rollout) {
+    if let Some(note) = explain::describe_files(rollout)
+        && !has_a_file_for_each_host(rollout)
+    {
         let advice = "copy the hook and its templates to all hosts; to differ on purpose, use host.name in one template";
         report(Level::Warning, &note, advice);
     }
 
     findings
+}
+
+/// Returns whether three or more hosts all have different hook files. Such files were written for each host, as when
+/// they name its own paths. An edit that has missed some hosts would leave hosts with equal files.
+fn has_a_file_for_each_host(rollout: &ListedRollout) -> bool {
+    let files = BTreeSet::from_iter(rollout.hosts.iter().filter_map(|host| host.file.as_ref()));
+    files.len() >= 3 && files.len() == rollout.hosts.len()
 }
 
 /// Returns whether [`diagnose_hosts`] reports a host's stuck wait or fault.

@@ -10,10 +10,11 @@ use serde_json::Value;
 
 use oxetcd_base::cluster::Address;
 use oxetcd_client::{Answer, Client, Request};
+use oxetcd_lifecycle::diagnosis::answer::{Absence, MemberAnswer, Report, Route, SPLIT_ADVICE};
+use oxetcd_lifecycle::diagnosis::metrics::Metrics;
 use oxetcd_lifecycle::membership::status::MemberStatus;
 use oxetcd_system::net::explain::Expired;
 
-use super::metrics::Metrics;
 use crate::cluster::members::{self, Member};
 use crate::cluster::security::host_api;
 use crate::frame::session::Session;
@@ -21,9 +22,6 @@ use crate::{Exit, PORT};
 
 /// The timeout for the response of one member.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
-
-/// The advice for hosts that belong to different clusters.
-pub(super) const SPLIT_ADVICE: &str = "decide which cluster to keep, export what you need from the other, and let its hosts join with empty data directories";
 
 /// The responses of all members.
 pub(crate) struct Survey {
@@ -37,70 +35,6 @@ pub(crate) struct Survey {
 pub(crate) struct Answered {
     pub(crate) member: Member,
     pub(crate) answer: Result<Report, Absence>,
-}
-
-/// The metrics of a member at one moment.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Report {
-    pub(crate) metrics: Metrics,
-    /// The seconds by which its clock is ahead of this host's.
-    pub(crate) clock_ahead: f64,
-    /// The way by which it responded.
-    pub(crate) route: Route,
-}
-
-/// A way to reach a member.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Route {
-    /// Its client URL.
-    #[default]
-    Direct,
-    /// The member of the session passes the request on.
-    Relayed,
-    /// The member of the session knows its Raft state only, because one of the two cannot relay.
-    Summary,
-}
-
-/// The reason why there is no report of a member.
-#[derive(Clone, Debug, thiserror::Error)]
-pub(crate) enum Absence {
-    #[error("{0}")]
-    Unreachable(String),
-    /// It is unreachable because a certificate has expired.
-    #[error("{0}")]
-    Expired(String, Expired),
-    /// Another cluster responds at its address.
-    #[error("{0}")]
-    Foreign(String),
-    /// It takes part in Raft, but no TLS connection to it succeeds.
-    #[error("it runs, but has only a dropped secret, so no other host can connect to it")]
-    DroppedSecret,
-    /// The server responds, and does not have the endpoint.
-    #[error("it has no {0}: not a member of oxetcd")]
-    Unsupported(String),
-}
-
-impl Absence {
-    fn new(cause: String, expired: Option<Expired>) -> Self {
-        match expired {
-            Some(expired) => Self::Expired(cause, expired),
-            None => Self::Unreachable(cause),
-        }
-    }
-
-    /// Returns whether the member itself did not respond.
-    pub(crate) fn is_absent(&self) -> bool {
-        !matches!(self, Self::Unsupported(_))
-    }
-
-    /// Returns the member's state for a table.
-    pub(crate) fn state(&self) -> &'static str {
-        match self {
-            Self::Foreign(_) => "other cluster",
-            Self::DroppedSecret => "dropped secret",
-            Self::Unreachable(_) | Self::Expired(..) | Self::Unsupported(_) => "no answer",
-        }
-    }
 }
 
 impl Survey {
@@ -130,21 +64,24 @@ impl Survey {
                 conflicts.push(text.clone());
             }
         }
-        conflicts.extend(members.iter().filter_map(Answered::describe_foreign_peers));
+        conflicts.extend(members.iter().filter_map(|one| {
+            let report = one.answer.as_ref().ok()?;
+            report.describe_foreign_peers(&one.member.name)
+        }));
         Self { members, conflicts }
+    }
+
+    /// Returns the responses in the form that the checks take.
+    pub(super) fn to_answers(&self) -> Vec<MemberAnswer> {
+        let to_answer = |answered: &Answered| MemberAnswer {
+            name: answered.member.name.clone(),
+            answer: answered.answer.clone(),
+        };
+        self.members.iter().map(to_answer).collect()
     }
 }
 
 impl Answered {
-    /// Names the peers at which the member has found another cluster, if there are any.
-    fn describe_foreign_peers(&self) -> Option<String> {
-        let metrics = &self.answer.as_ref().ok()?.metrics;
-        let addresses = metrics.label("oxetcd_foreign_peers", "addresses");
-        let name = &self.member.name;
-        (!addresses.is_empty())
-            .then(|| format!("{name} finds another cluster at its peers {addresses}"))
-    }
-
     /// Requests another endpoint of the member, by the route that worked for its metrics.
     pub(crate) async fn fetch(&self, session: &Session, path: &str) -> Result<Answer, Absence> {
         match &self.answer {
@@ -370,36 +307,5 @@ async fn summary(session: &Session, member: &Member) -> Option<Report> {
         .iter()
         .filter_map(|one| serde_json::from_value::<MemberStatus>(one["status"].clone()).ok())
         .find(|status| is_same_id(&status.id, &member.id))?;
-    let mut metrics = Metrics::default();
-    metrics.push("oxetcd_leader_info", Some(("leader", &status.leader)), 1.0);
-    metrics.push("oxetcd_build_info", Some(("version", &status.version)), 1.0);
-    metrics.push(
-        "oxetcd_alarm",
-        Some(("alarm", "CORRUPT")),
-        status.diverged.into(),
-    );
-    let now = oxetcd_agent::hook::status::now();
-    for (name, number) in [
-        ("etcd_server_is_leader", u64::from(status.state == "leader")),
-        ("etcd_server_is_learner", u64::from(!status.votes)),
-        (
-            "etcd_server_has_leader",
-            u64::from(!status.leader.is_empty()),
-        ),
-        ("etcd_server_proposals_applied_total", status.raft_index),
-        ("oxetcd_raft_term", status.term),
-        ("oxetcd_store_index", status.etcd_index),
-        ("oxetcd_clock_timestamp_seconds", now),
-        (
-            "process_start_time_seconds",
-            now.saturating_sub(status.uptime),
-        ),
-    ] {
-        metrics.push(name, None, number as f64);
-    }
-    Some(Report {
-        metrics,
-        clock_ahead: 0.0,
-        route: Route::Summary,
-    })
+    Some(Report::from_status(&status))
 }

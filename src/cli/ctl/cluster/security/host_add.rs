@@ -26,7 +26,7 @@ use super::certificates::{CA, CERTIFICATE, KEY};
 use super::replaced_keys::{self, ReplacedKey, is_key_of, is_revoked};
 use super::{auth, browser, host_api};
 use crate::Exit;
-use crate::frame::session::{Session, print_done};
+use crate::frame::session::Session;
 use crate::frame::{args, private_directory};
 
 const CLIENT_ERRORS: Range<u16> = 400..500;
@@ -53,7 +53,12 @@ pub(crate) async fn add(session: &Session, name: &str, matches: &ArgMatches) -> 
             "--browser needs the private key of {name}: give its directory as --dir"
         )));
     }
-    let Issued { certificate, ca } = match (list.get(name), role) {
+    let Issued {
+        certificate,
+        ca,
+        endpoints,
+        v3_endpoints,
+    } = match (list.get(name), role) {
         (Some(known), _) => {
             let replaced = files.find_replaced(&list, |host| host.name == name);
             let key = match &replaced {
@@ -98,7 +103,16 @@ pub(crate) async fn add(session: &Session, name: &str, matches: &ArgMatches) -> 
     if let Some(expiry) = find_expiry(list.get(name), ttl) {
         done += &format!("; it expires on {}", expiry.strftime("%F %R UTC"));
     }
-    print_done(session, &done)
+
+    let mut text = format!("{done}\n");
+    if !endpoints.is_empty() {
+        text += &format!("Endpoints: {}\n", endpoints.join(","));
+    }
+    if v3_endpoints != endpoints {
+        text += &format!("Endpoints for v3 clients: {}\n", v3_endpoints.join(","));
+    }
+    let json = json!({"message": done, "endpoints": endpoints, "v3Endpoints": v3_endpoints});
+    session.output.print_result(&text, &json)
 }
 
 /// Returns the expiry of a client that has just been enrolled or renewed. `known` is its earlier enrolment.

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use oxetcd_base::access::ranges::KeyRange;
-use oxetcd_base::access::{self, GUEST, ROOT};
+use oxetcd_base::access::{self, GUEST};
 use oxetcd_client::clean_key_with_slash;
 use oxetcd_system::host::stderr;
 
@@ -101,14 +101,10 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         let path = path("roles", name);
         match verb {
             "add" => {
-                // The role root always exists here, but a script for etcd 3 must add it before `auth enable`.
-                let may_exist = name == ROOT && global.mode.expects_v3();
-                if !exists(session, &path).await? {
-                    let role = json!({"role": name});
-                    send(session, Method::PUT, &path, Some(role)).await?;
-                } else if !may_exist {
+                if exists(session, &path).await? {
                     return Err(fail(format!("Role {name} already exists")));
                 }
+                send(session, Method::PUT, &path, Some(json!({"role": name}))).await?;
                 print_done(session, &format!("Role {name} created"))
             }
             "get" => {

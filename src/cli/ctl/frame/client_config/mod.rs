@@ -5,7 +5,9 @@ mod reload;
 
 use std::fs::File;
 use std::io::ErrorKind;
+use std::net::{Ipv4Addr, TcpStream};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::ArgMatches;
 use clap::parser::ValueSource;
@@ -22,6 +24,7 @@ use oxetcd_system::net::tls::Connector;
 
 use super::args::{self, variable};
 use super::flag_name::{self, CERT_FILE, KEY_FILE, PEERS, USERNAME};
+use super::hook_directories::find_configuration_directory;
 use super::mode::Mode;
 use super::policy::SocketUse;
 use super::terminal::password;
@@ -30,15 +33,15 @@ use crate::Exit;
 /// The port of a member URL without one.
 pub(crate) const PORT: u16 = 4001;
 
-/// The default of `--config`.
-const FILE: &str = "/etc/etcd/client.conf";
-
 /// The default of `--peers`.
 const LOOPBACK: &str = "127.0.0.1:4001";
 
 /// The port of etcd 3, and the default of `--endpoints` in its program.
 const ETCD_PORT: u16 = 2379;
 const ETCD_LOOPBACK: &str = "127.0.0.1:2379";
+
+/// The time within which a port on loopback accepts a connection, unless a firewall drops it.
+const LOOPBACK_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The settings of one source, or of all.
 #[derive(Clone, Default)]
@@ -116,7 +119,8 @@ impl ClientConfig {
             uses_cluster && peers.is_none() && variable("ETCDCTL_DISCOVERY_SRV").is_some();
         if needs_srv || args::read_condition(matches, "discovery-srv").is_some() {
             return Err(Exit::usage(format!(
-                "--discovery-srv and ETCDCTL_DISCOVERY_SRV are not supported: name the members with {PEERS}, or in {FILE}"
+                "--discovery-srv and ETCDCTL_DISCOVERY_SRV are not supported: name the members with {PEERS}, or in {}",
+                find_default_file().display()
             )));
         }
         let is_flag = |name| matches.value_source(name) == Some(ValueSource::CommandLine);
@@ -127,7 +131,7 @@ impl ClientConfig {
         // The password in the variable is not that of a user on the command line.
         let has_password =
             is_flag("password-file") || uses_cluster && !is_flag("username") && !has_ignored_user;
-        // Without the setting, `ETCDCTL_PASSWORD` only replaces the prompt.
+        // In our own mode, `ETCDCTL_PASSWORD` only replaces the prompt.
         let lacks_password =
             username.is_some_and(|name| !name.contains(':')) && !is_flag("password-file");
         let takes_password = is_flag("password") || mode == Mode::Etcd || lacks_password;
@@ -164,11 +168,10 @@ impl ClientConfig {
 
     /// Fills in what is not set from the file, unless that describes other endpoints than the ones given.
     pub(super) fn or_file(mut self) -> Result<Self, Exit> {
+        let default = find_default_file();
         let file = match &self.file {
             Some(path) => Self::from_file(path)?,
-            None if Path::new(FILE).exists() && may_read(Path::new(FILE)) => {
-                Self::from_file(Path::new(FILE))?
-            }
+            None if default.exists() && may_read(&default) => Self::from_file(&default)?,
             None => return Ok(self),
         };
         if self.peers.is_empty() {
@@ -252,14 +255,13 @@ impl ClientConfig {
         mode: Mode,
         is_etcd: bool,
     ) -> Result<Vec<(String, Address)>, Exit> {
-        let has_setting = mode == Mode::Etcd;
         let is_tls = self.asks_for_tls();
         let names = match &self.names[..] {
             [] => default_endpoints(socket, mode, is_etcd, is_tls),
             names => names.to_vec(),
         };
         let parse = |name: String| {
-            let port = if has_setting && is_etcd {
+            let port = if is_etcd && mode == Mode::Etcd {
                 ETCD_PORT
             } else {
                 PORT
@@ -327,16 +329,32 @@ impl ClientConfig {
     }
 }
 
+/// Returns the default of `--config`.
+fn find_default_file() -> PathBuf {
+    find_configuration_directory().join("client.conf")
+}
+
 fn default_endpoints(socket: SocketUse, mode: Mode, is_etcd: bool, is_tls: bool) -> Vec<String> {
-    if is_etcd && mode == Mode::Etcd {
-        return vec![String::from(ETCD_LOOPBACK)];
-    }
     let socket = match socket {
         SocketUse::Never => None,
         SocketUse::IfPresent => LocalDaemon::default_socket(false),
         SocketUse::Expected => LocalDaemon::default_socket(true),
     };
-    let mut names = Vec::from_iter(socket.map(|socket| format!("unix://{}", socket.host)));
+    let socket = socket.map(|socket| format!("unix://{}", socket.host));
+
+    // etcd's commands use whichever endpoint responds first, so give them no port at which root is only a guest.
+    // As in etcd, a certificate on the command line names the caller, which it cannot do at the socket.
+    if is_etcd
+        && !is_tls
+        && let Some(socket) = socket
+    {
+        return vec![socket];
+    }
+    if is_etcd && mode == Mode::Etcd {
+        return vec![String::from(choose_etcd_loopback())];
+    }
+
+    let mut names = Vec::from_iter(socket);
     let scheme = if is_tls { "https" } else { "http" };
     names.push(format!("{scheme}://{LOOPBACK}"));
     if mode != Mode::Own || client_name::is_unique() {
@@ -344,6 +362,18 @@ fn default_endpoints(socket: SocketUse, mode: Mode, is_etcd: bool, is_tls: bool)
         names.push(String::from(ETCD_LOOPBACK));
     }
     names
+}
+
+/// Returns etcd's default endpoint, unless this host serves only ours, as a member without a v3 address does.
+fn choose_etcd_loopback() -> &'static str {
+    let is_served = |port: u16| {
+        TcpStream::connect_timeout(&(Ipv4Addr::LOCALHOST, port).into(), LOOPBACK_TIMEOUT).is_ok()
+    };
+    if is_served(PORT) && !is_served(ETCD_PORT) {
+        LOOPBACK
+    } else {
+        ETCD_LOOPBACK
+    }
 }
 
 /// Returns the items of a comma-separated list.

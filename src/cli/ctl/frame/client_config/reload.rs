@@ -5,7 +5,7 @@ use std::path::Path;
 use oxetcd_base::util::user_file;
 use oxetcd_client::Credentials;
 
-use super::{ClientConfig, FILE};
+use super::{ClientConfig, find_default_file};
 use crate::Exit;
 
 /// The files that credentials come from, as they were last read.
@@ -91,10 +91,10 @@ impl ClientConfig {
     }
 
     fn read_files(&self) -> Vec<Option<Vec<u8>>> {
-        let own = self.file.as_deref().unwrap_or(Path::new(FILE));
+        let own = self.file.clone().unwrap_or_else(find_default_file);
         let paths = self
             .tls_files()
-            .chain([own])
+            .chain([own.as_path()])
             .chain(self.password_file.as_deref());
         let read = |path: &Path| user_file::read_bytes(path, user_file::SIZE_MAX).ok();
         paths

@@ -79,7 +79,7 @@ pub(crate) fn to_safe_line(bytes: &[u8]) -> String {
 }
 
 /// Formats a value on one line, in quotes if it would be ambiguous or partly invisible without.
-fn format_value(value: &[u8]) -> String {
+pub(crate) fn format_value(value: &[u8]) -> String {
     let Ok(text) = str::from_utf8(value) else {
         return format!("(binary, {})", counted(value.len(), "byte", "bytes"));
     };

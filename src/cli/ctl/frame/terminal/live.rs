@@ -17,29 +17,29 @@ pub(crate) struct LiveLines(());
 struct Screen {
     bar: ProgressBar,
     lines: Vec<String>,
-    /// The reasons why hosts wait. They come last, so that a small screen cuts them first.
-    waits: Vec<String>,
+    /// The states of the hosts. They come last, so that a small screen cuts them first.
+    hosts: Vec<String>,
 }
 
 impl LiveLines {
     /// Returns `None` unless stderr is a terminal that can move its cursor, and has no live lines yet.
     pub(crate) fn open() -> Option<Self> {
-        let target = ProgressDrawTarget::stderr();
         let mut screen = lock_screen();
-        if target.is_hidden() || screen.is_some() {
+        if !can_redraw() || screen.is_some() {
             return None;
         }
 
+        let target = ProgressDrawTarget::stderr();
         let style = ProgressStyle::with_template("{msg}").ok()?;
         *screen = Some(Screen {
             bar: ProgressBar::with_draw_target(None, target).with_style(style),
             lines: Vec::new(),
-            waits: Vec::new(),
+            hosts: Vec::new(),
         });
         Some(Self(()))
     }
 
-    /// Replaces the lines above the waits.
+    /// Replaces the lines above the states of the hosts.
     pub(crate) fn show(&self, lines: Vec<String>) {
         if let Some(screen) = lock_screen().as_mut() {
             screen.lines = lines;
@@ -60,7 +60,7 @@ impl Screen {
     /// Draws the lines, cut to half of the screen.
     fn draw(&self) {
         let mut lines = self.lines.clone();
-        lines.extend_from_slice(&self.waits);
+        lines.extend_from_slice(&self.hosts);
 
         let (height, width) = Term::stderr().size();
         let lines_max = usize::from(height / 2).max(2);
@@ -75,14 +75,19 @@ impl Screen {
     }
 }
 
+/// Returns whether stderr is a terminal that can move its cursor.
+pub(crate) fn can_redraw() -> bool {
+    !ProgressDrawTarget::stderr().is_hidden()
+}
+
 pub(crate) fn has_live_lines() -> bool {
     lock_screen().is_some()
 }
 
-/// Replaces the reasons why hosts wait, if there are live lines.
-pub(crate) fn show_waits(waits: Vec<String>) {
+/// Replaces the states of the hosts, if there are live lines.
+pub(crate) fn show_hosts(hosts: Vec<String>) {
     if let Some(screen) = lock_screen().as_mut() {
-        screen.waits = waits;
+        screen.hosts = hosts;
         screen.draw();
     }
 }

@@ -1,6 +1,7 @@
 //! Terminal input and output.
 
 pub(crate) mod diff;
+pub(crate) mod error;
 pub(crate) mod live;
 pub(crate) mod log;
 pub(crate) mod output;

@@ -1,19 +1,103 @@
-//! Text tables, and sizes in them.
+//! Text tables.
 
-/// A table with aligned columns, `head` first; the last column is not padded.
+use std::io::{self, IsTerminal};
+
+use console::Term;
+use textwrap::{Options, WordSplitter};
+
+/// The space between two columns.
+const GAP: usize = 2;
+
+/// The least width to which the last column is wrapped.
+const WRAPPED_WIDTH_MIN: usize = 24;
+
+/// The indentation of a cell that is shown below its row.
+const INDENT: &str = "  ";
+
+/// Formats a table with aligned columns, `head` first. On a terminal, it fits the width of the
+/// screen. Any other output gets one line for each row.
 pub(crate) fn aligned<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> String {
+    let mut screen = usize::MAX;
+    if io::stdout().is_terminal() {
+        screen = usize::from(Term::stdout().size().1);
+    }
+    fit(head, rows, screen)
+}
+
+/// Formats a table for `screen` columns, and omits no text: it wraps the last column, and moves
+/// the cells of the widest columns below their rows.
+fn fit<const N: usize>(head: [&str; N], rows: &[[String; N]], screen: usize) -> String {
     let widths = measure_columns(head, rows);
-    let line = |cells: [&str; N]| {
-        let mut line = String::new();
-        for (cell, width) in cells.iter().zip(widths) {
-            line.push_str(&format!("{cell:width$}  "));
-        }
-        format!("{}\n", line.trim_end())
+    let kept = select_columns(&widths, screen);
+    let Some((&last, padded)) = kept.split_last() else {
+        return String::new();
     };
-    let rows = rows
-        .iter()
-        .map(|row| line(row.each_ref().map(String::as_str)));
-    std::iter::once(line(head)).chain(rows).collect()
+
+    let format_row = |cells: [&str; N]| {
+        let mut start = String::new();
+        for &column in padded {
+            start += &format!("{:1$}", cells[column], widths[column] + GAP);
+        }
+        wrap(&start, cells[last], screen)
+    };
+
+    let mut text = format_row(head);
+    for row in rows {
+        text += &format_row(row.each_ref().map(String::as_str));
+        for (column, cell) in row.iter().enumerate() {
+            if !kept.contains(&column) && !matches!(cell.as_str(), "" | "-") {
+                let label = format!("{INDENT}{}: ", head[column].to_lowercase());
+                text += &wrap(&label, cell, screen);
+            }
+        }
+    }
+    text
+}
+
+/// Returns the columns that fit side by side. The first one always stays, because it names the row.
+fn select_columns(widths: &[usize], screen: usize) -> Vec<usize> {
+    let mut kept = Vec::from_iter(0..widths.len());
+
+    while let [padded @ .., last] = kept.as_slice() {
+        let start: usize = padded.iter().map(|&column| widths[column] + GAP).sum();
+        if start + widths[*last].min(WRAPPED_WIDTH_MIN) <= screen {
+            break;
+        }
+
+        let movable = kept[1..].iter().copied();
+        let Some(widest) = movable.max_by_key(|&column| widths[column]) else {
+            break;
+        };
+        kept.retain(|&column| column != widest);
+    }
+    kept
+}
+
+/// Returns `cell` after `start`, continued on indented lines if it is too wide for the screen.
+fn wrap(start: &str, cell: &str, screen: usize) -> String {
+    let line = format!("{start}{cell}");
+    if line.trim_end().chars().count() <= screen {
+        return format!("{}\n", line.trim_end());
+    }
+
+    // Keep a suggested command on one line, so that it can be copied.
+    let command_start = cell
+        .rfind(": etcdctl ")
+        .map_or(cell.len(), |colon| colon + 1);
+    let (prose, command) = cell.split_at(command_start);
+
+    let indent = " ".repeat(start.chars().count());
+    let options = Options::new(screen)
+        .initial_indent(start)
+        .subsequent_indent(&indent)
+        .word_splitter(WordSplitter::NoHyphenation)
+        .break_words(false);
+    let mut text = textwrap::fill(prose, options) + "\n";
+
+    if !command.is_empty() {
+        text += &format!("{indent}{}\n", command.trim_start());
+    }
+    text
 }
 
 /// Returns the width of each column, in characters.
@@ -27,21 +111,6 @@ pub(crate) fn measure_columns<const N: usize>(head: [&str; N], rows: &[[String; 
 /// Formats a cell that may have no value.
 pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
-}
-
-/// A size for people, such as `1.5 MB`.
-pub(crate) fn format_bytes(bytes: u64) -> String {
-    let units = ["kB", "MB", "GB", "TB"];
-    if bytes < 1000 {
-        return format!("{bytes} B");
-    }
-    let mut size = bytes as f64 / 1000.0;
-    let mut unit = 0;
-    while size >= 999.95 && unit + 1 < units.len() {
-        size /= 1000.0;
-        unit += 1;
-    }
-    format!("{size:.1} {}", units[unit])
 }
 
 #[cfg(test)]
@@ -63,16 +132,38 @@ mod tests {
     }
 
     #[test]
-    fn sizes_have_a_unit() {
-        for (bytes, text) in [
-            (0, "0 B"),
-            (999, "999 B"),
-            (1000, "1.0 kB"),
-            (999_949, "999.9 kB"),
-            (999_950, "1.0 MB"),
-            (12_340_000_000, "12.3 GB"),
-        ] {
-            assert_eq!(format_bytes(bytes), text);
-        }
+    fn a_narrow_screen_gets_every_cell() {
+        let head = ["ID", "MESSAGE", "OUTCOME"];
+        let rows = [
+            [
+                "5",
+                "Move the shop to the new database",
+                "failed, undone by 6",
+            ]
+            .map(String::from),
+            ["4", "", "succeeded"].map(String::from),
+        ];
+        assert_eq!(
+            fit(head, &rows, 40),
+            "ID  OUTCOME\n\
+             5   failed, undone by 6\n  message: Move the shop to the new\n           database\n\
+             4   succeeded\n"
+        );
+    }
+
+    #[test]
+    fn the_last_column_is_wrapped_but_a_command_is_not() {
+        let finding = "w1 is silent for two minutes; if it is gone: etcdctl host forget w1";
+        let rows = [["warning", finding].map(String::from)];
+        let table = fit(["RESULT", "FINDING"], &rows, 40);
+        assert_eq!(
+            Vec::from_iter(table.lines()),
+            [
+                "RESULT   FINDING",
+                "warning  w1 is silent for two minutes;",
+                "         if it is gone:",
+                "         etcdctl host forget w1",
+            ]
+        );
     }
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use oxetcd_base::cluster::Address;
-use oxetcd_client::{Cause, Error};
+use oxetcd_client::{Cause, Error, LocalDaemon};
 use oxetcd_system::net::explain::{Expired, TlsError};
 use oxetcd_system::net::tls::Connector;
 use oxetcd_system::net::{ConnectError, ConnectOptions, open_duplex};
@@ -29,6 +29,9 @@ const UNIT_FILES: [&str; 2] = [
 /// The directory of that unit's socket, and its usual client ports.
 const RUNTIME_DIRECTORY: &str = "/run/etcd";
 const CLIENT_PORTS: [u16; 2] = [4001, 2379];
+
+/// The beginning of the reason for an endpoint that lacks `https://`.
+const SERVES_TLS: &str = "this port serves TLS, not plain HTTP";
 
 /// The reason why a member is unreachable.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,10 +74,19 @@ async fn add_reasons(
         message.push_str(&format!("\n{}; renew it", expiry.describe()));
     }
     let mut is_certificate = !tried.is_empty();
+    let mut is_locked_out_here = false;
     for (member, cause) in tried {
         let reason = find_reason(member, cause, tls, is_in_site).await;
         message.push_str(&format!("\n{}: {}", member.url(), reason.text));
         is_certificate &= reason.is_certificate;
+        is_locked_out_here |=
+            member.is_loopback() && (reason.is_certificate || reason.text.starts_with(SERVES_TLS));
+    }
+    if is_locked_out_here && Path::new(&LocalDaemon::packaged_socket().host).exists() {
+        message.push_str(
+            "\nhint: root reaches this host's etcd without an endpoint or a certificate; with managed TLS, other users \
+             need the files of etcdctl host add",
+        );
     }
     if tried
         .iter()
@@ -157,7 +169,7 @@ async fn find_reason(member: &Address, cause: &Cause, tls: &Connector, is_in_sit
         | Cause::NotAnEvent(_)
         | Cause::RepeatedEvent => plain(if !member.tls && serves_tls(member, tls).await {
             format!(
-                "this port serves TLS, not plain HTTP; use {}",
+                "{SERVES_TLS}; use {}",
                 member.clone().with_tls(true).url()
             )
         } else {

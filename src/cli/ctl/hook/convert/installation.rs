@@ -9,17 +9,16 @@ use serde_json::json;
 
 use oxetcd_client::LocalDaemon;
 use oxetcd_fleet::hook_keys::SOURCE_NAME;
+use oxetcd_hookfile::schema::directory::{SEPARATE_DIRECTORY, check_private_file};
 use oxetcd_system::host::atomic_file::{self, Attributes};
 use oxetcd_system::host::stderr;
 use oxetcd_template::confd::conversion::Remark;
 
 use super::confd::{Confd, list_resources, to_parent};
 use super::formats::Connection;
+use crate::frame::hook_directories::find_configuration_directory;
 use crate::hook::{create_directory, host_hooks};
 use crate::{Exit, GlobalOptions};
-
-/// The default of `--to`.
-const HOST_DIRECTORY: &str = "/etc/etcd";
 
 const HOOKS: &str = "hooks.d";
 const CLIENT_CONFIG: &str = "client.conf";
@@ -39,7 +38,9 @@ pub(super) fn convert(
     matches: &ArgMatches,
 ) -> Result<(), Exit> {
     let target = matches.get_one::<PathBuf>("to");
-    let target = target.map_or(Path::new(HOST_DIRECTORY), PathBuf::as_path);
+    let target = target.map_or(find_configuration_directory(), PathBuf::as_path);
+    refuse_foreign_directory(target)?;
+
     let resources = list_resources(&confd.to_resource_directory())?;
     if resources.is_empty() {
         return Err(Exit::usage(format!(
@@ -201,6 +202,18 @@ fn list_connection_files(connection: Connection, target: &Path) -> Vec<NewFile> 
     vec![password, config]
 }
 
+/// Fails if no hook would run from `target`, because that is etcd's own directory.
+fn refuse_foreign_directory(target: &Path) -> Result<(), Exit> {
+    match check_private_file(target) {
+        Err(error) if error.is_of_foreign_directory() => Err(Exit::usage(format!(
+            "nothing was written, because another user than root controls {}; convert with --to {SEPARATE_DIRECTORY}, \
+             which then takes its place",
+            target.display()
+        ))),
+        Ok(()) | Err(_) => Ok(()),
+    }
+}
+
 /// Fails if a new hook would replace confd's files before the operator has previewed them.
 fn refuse_unseen_run(target: &Path, hooks: &[NewFile], has_connection: bool) -> Result<(), Exit> {
     let directory = target.join(HOOKS);
@@ -234,7 +247,7 @@ fn refuse_redirection(target: &Path, hooks: &[NewFile]) -> Result<(), Exit> {
     let mut paths = entries.flatten().map(|entry| entry.path());
     let other_hook = paths.find(|path| hooks.iter().all(|hook| hook.path != *path));
     let has_daemon =
-        target == Path::new(HOST_DIRECTORY) && LocalDaemon::default_socket(false).is_some();
+        target == find_configuration_directory() && LocalDaemon::default_socket(false).is_some();
 
     let affected = match other_hook {
         Some(path) => path.display().to_string(),

@@ -15,7 +15,7 @@ use oxetcd_fleet::report::is_valid_name;
 use oxetcd_hookfile::offline::{OfflineHost, render_offline};
 
 use self::site::{Hooks, SiteKeys};
-use crate::frame::hook_directories::DIRECTORY;
+use crate::frame::hook_directories::find_hook_directory;
 use crate::frame::terminal::diff::to_safe_line;
 use crate::frame::terminal::log::print_line;
 use crate::frame::{args, private_directory, session};
@@ -165,10 +165,7 @@ fn select_hooks(flags: &RenderFlags, keys: &SiteKeys) -> Result<Hooks, Exit> {
             .first()
             .map(|file| file.with_file_name("hooks.d"));
         let beside = beside.filter(|directory| directory.is_dir());
-        site::add_directory(
-            &mut hooks,
-            beside.as_deref().unwrap_or(Path::new(DIRECTORY)),
-        )?;
+        site::add_directory(&mut hooks, &beside.unwrap_or_else(find_hook_directory))?;
     }
 
     hooks.retain(|_, found| !found.as_ref().is_ok_and(|found| !found.hook.has_files()));
@@ -213,6 +210,9 @@ impl HostRenderer<'_> {
         let CheckoutHook { hook, directory } = found;
         result.warnings = self.keys.warn_of_missing(hook);
         result.warnings.extend(hook.list_warnings());
+        if let Some(mistake) = hook.list_literal_braces().into_iter().next() {
+            return Err(mistake.text);
+        }
 
         let keys = self.keys.list(hook.api);
         let rendering = render_offline(&result.name, hook, directory, &keys, &self.host);
@@ -260,6 +260,10 @@ async fn run_checks(
         };
         if found.hook.files.check.is_some() {
             let warning = "the hook-level `check` was not run, because it needs the files at their real paths";
+            result.warnings.push(warning.to_owned());
+        }
+        if found.has_file_check_in_place() {
+            let warning = "a `check` without {{path}} was not run, because it needs its file at the real path";
             result.warnings.push(warning.to_owned());
         }
 

@@ -14,7 +14,7 @@ use oxetcd_agent::lock::DRAIN_GRACE;
 use oxetcd_base::api::Api;
 use oxetcd_base::proto::RangeRequest;
 use oxetcd_client::error_code::{NOT_A_DIRECTORY, NOT_FOUND};
-use oxetcd_client::{Answer, Client, Error, Get, Node};
+use oxetcd_client::{Answer, Client, Error, Get, Node, clean_key};
 use oxetcd_fleet::report::view::{FleetView, Host, Presence};
 use oxetcd_fleet::report::{ANNOUNCED, HOLDING, Item, NOT_RUNNING};
 
@@ -331,7 +331,9 @@ fn attribute_to_host<'n>(
     });
 
     let belongs_to_host = has_address || node.key.split('/').any(is_name);
-    if !belongs_to_host || is_announced_elsewhere(&node.key, host, view) {
+    let mut facts = view.hosts.iter().flat_map(|host| &host.items.facts);
+    let is_fact = facts.any(|fact| clean_key(fact.key_or_name()) == node.key);
+    if !belongs_to_host || is_fact || is_announced_elsewhere(&node.key, host, view) {
         return None;
     }
     Some((node.key.as_str(), STILL_SET.to_owned()))

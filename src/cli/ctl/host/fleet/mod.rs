@@ -75,7 +75,13 @@ pub(crate) async fn show(session: &Session, name: &str) -> Result<bool, Exit> {
         }
     }
 
-    let failures = read_failures(session, name).await.unwrap_or_default();
+    // Put the failures that are over last, so that nobody takes them for the present problem.
+    let is_over = |hook: &str| {
+        let mut items = host.items.hooks.iter();
+        items.any(|item| item.name == hook && item.state == oxetcd_fleet::report::UP_TO_DATE)
+    };
+    let mut failures = read_failures(session, name).await.unwrap_or_default();
+    failures.sort_by_key(|failure| is_over(&failure.hook));
     for failure in &failures {
         let mut lines = format_failure(session, failure);
         if is_site_service(host, &failure.hook) {
@@ -86,6 +92,9 @@ pub(crate) async fn show(session: &Session, name: &str) -> Result<bool, Exit> {
         // The explanation of a halt may quote the same output.
         let is_halt = halts.contains(&(failure.hook.clone(), failure.index));
         let is_quoted = is_halt && text.contains(&output);
+        if is_over(&failure.hook) {
+            lines.push(String::from("That is over: the hook is up to date."));
+        }
         if !is_quoted {
             text += &format!(
                 "\nLast failure of the hook {}:\n  {}\n",

@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 
 use oxetcd_fleet::report::view::{Check, Host, Presence, format_age};
-use oxetcd_fleet::report::{ANNOUNCED, HOLDING, Item, Level};
+use oxetcd_fleet::report::{ANNOUNCED, HOLDING, Item, Level, name_state};
 
 use crate::frame::terminal::table::{self, or_dash};
 
@@ -58,7 +58,7 @@ fn summarize(items: &[Item], usual: &str) -> String {
         } else if item.level == Level::Problem && !usual.is_empty() && !item.detail.is_empty() {
             format!("{}: {}", item.name, shorten(&item.detail))
         } else {
-            format!("{}: {}", item.name, item.state)
+            format!("{}: {}", item.name, name_state(&item.state))
         }
     });
     let more = items.len().saturating_sub(NAMED_MAX);
@@ -89,7 +89,7 @@ fn list_notes(host: &Host) -> Vec<String> {
             notes.push(format!(
                 "rollout {}: {} ({})",
                 item.name,
-                item.state,
+                name_state(&item.state),
                 shorten(&item.detail)
             ));
         }
@@ -161,7 +161,7 @@ fn format_items(host: &Host) -> String {
             item.name.clone(),
             or_dash(item.key.as_deref()),
             source.to_owned(),
-            item.state.clone(),
+            name_state(&item.state).to_owned(),
             item.detail.clone(),
         ]
     });

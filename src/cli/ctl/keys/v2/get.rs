@@ -26,7 +26,8 @@ pub(crate) fn command() -> Command {
                 "Make the read linearizable, which is the default.",
             )
             // As in etcdctl 2.
-            .alias("quorum"),
+            .alias("quorum")
+            .short('q'),
             args::switch(
                 "local",
                 "Print the value that the member has, which needs no quorum and may be stale.",

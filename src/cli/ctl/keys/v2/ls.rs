@@ -25,12 +25,13 @@ pub(crate) fn command() -> Command {
         )
         .args([
             args::key("Directory to list (default: /)."),
-            args::switch("recursive", "Also list the content of all subdirectories."),
+            args::switch("recursive", "Also list the content of all subdirectories.").short('r'),
             args::switch("sort", "Sort by key."),
             args::switch(
                 "quorum",
                 "Make the read linearizable on etcd 2; on oxetcd it always is.",
-            ),
+            )
+            .short('q'),
             Arg::new("p")
                 .short('p')
                 .action(ArgAction::SetTrue)

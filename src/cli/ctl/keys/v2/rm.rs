@@ -21,7 +21,7 @@ pub(crate) fn command() -> Command {
         .args([
             args::key("Key to remove."),
             args::switch("dir", "Also remove an empty directory."),
-            args::switch("recursive", "Also remove a directory with all its content."),
+            args::switch("recursive", "Also remove a directory with all its content.").short('r'),
             args::value_condition("with-value", "Remove only if the key has this value."),
             args::index_condition(
                 "with-index",

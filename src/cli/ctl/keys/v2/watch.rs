@@ -35,8 +35,8 @@ pub(crate) fn command() -> Command {
         )
         .args([
             args::key("Key to watch; it need not exist."),
-            args::switch("recursive", "Also watch all keys below the key."),
-            args::switch("forever", "Print changes until interrupted; reconnects and fails over to other members."),
+            args::switch("recursive", "Also watch all keys below the key.").short('r'),
+            args::switch("forever", "Print changes until interrupted; reconnects and fails over to other members.").short('f'),
             args::number("exit-after", "N", "Exit after this number of changes."),
             args::number("after-index", "INDEX", "Start with the first change after this index."),
         ])

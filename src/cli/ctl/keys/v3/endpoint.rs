@@ -21,6 +21,7 @@ use super::report::{Report, format_size};
 use super::{Context, Outcome, alarm, describe, member, number_arg, read_number, subcommand};
 use crate::frame::args;
 use crate::frame::client_config::{normalize_endpoint, parse_endpoint};
+use crate::frame::host_access::HostAccess;
 use crate::frame::notation::quote;
 use crate::frame::session::Session;
 use crate::frame::terminal::output;
@@ -135,22 +136,38 @@ pub(super) fn move_leader(context: &Context, matches: &ArgMatches) -> Outcome {
 
 /// Returns the endpoints that were given, or those of the whole cluster.
 async fn list(context: &Context, session: &Session, is_cluster: bool) -> Outcome<Vec<Endpoint>> {
-    let open = |name: &String, address| (name.clone(), session.client_of(vec![address]));
+    let open = |session: &Session, name: &String, address| {
+        (name.clone(), session.client_of(vec![address]))
+    };
     if !is_cluster {
         let given = context.global.endpoints.iter().zip(session.endpoints());
         return Ok(given
-            .map(|(name, address)| open(name, address.clone()))
+            .map(|(name, address)| open(session, name, address.clone()))
             .collect());
     }
+
     context.connect(&session.client).await?;
     let request = MemberListRequest { linearizable: true };
     let members = session.client.call(&request).await?.members;
-    let urls = members.iter().flat_map(|member| &member.client_urls);
-    urls.map(|url| match parse_endpoint(&normalize_endpoint(url), PORT) {
-        Ok(address) => Ok(open(url, address)),
-        Err(problem) => Err(Exit::refused(format!("a member's URL {url:?} {problem}")).into()),
-    })
-    .collect()
+    let mut urls = Vec::from_iter(members.into_iter().flat_map(|member| member.client_urls));
+
+    // Root needs nothing at the daemon's socket, but the members' ports may ask for the host's certificate.
+    let mut session = session.clone();
+    if let Some(access) = HostAccess::fetch_at_endpoint(session.endpoints()).await {
+        // A worker's list of members has only the worker's own URL.
+        if let Some(forwarded) = access.list_forwarded_members() {
+            urls = forwarded;
+        }
+        session = session.with_host_access(&access);
+    }
+
+    let endpoints = urls
+        .iter()
+        .map(|url| match parse_endpoint(&normalize_endpoint(url), PORT) {
+            Ok(address) => Ok(open(&session, url, address)),
+            Err(problem) => Err(Exit::refused(format!("a member's URL {url:?} {problem}")).into()),
+        });
+    endpoints.collect()
 }
 
 /// Makes a call at all endpoints at once. Returns the responses, and a failure if there was one; `failed` names it on stderr.

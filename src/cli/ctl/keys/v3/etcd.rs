@@ -12,9 +12,10 @@ use super::VERBS;
 use super::failure::{Failure, Status};
 use crate::frame::mode::Mode;
 use crate::frame::{args, global};
+use crate::site::select::select_cluster;
 use crate::{Exit, GlobalOptions, context};
 
-/// The commands that need no setting, since we have none of their names.
+/// The commands that are etcd's in every mode, since we have none of their names.
 const UNAMBIGUOUS: [&str; 14] = [
     "endpoint",
     "defrag",
@@ -232,10 +233,10 @@ pub(crate) fn run(mode: Mode, matches: &ArgMatches) -> Result<(), Exit> {
             format!("{name} conflicts with its flag; unset the variable, or omit the flag");
         return Err(Status::Error.usage(message).into_etcd());
     }
-    let global = GlobalOptions::read_for_etcd(mode, policy, matches);
-    let global = global.map_err(|exit| Status::BadArguments.of(exit).into_etcd())?;
-    if policy.uses_cluster && !global.has_given_peers {
-        crate::site::select::warn_of_ignored_site();
-    }
+
+    let (name, inner) = args::subcommand(matches)?;
+    let global = GlobalOptions::read_for_etcd(mode, policy, matches)
+        .and_then(|global| select_cluster(name, policy, global, inner))
+        .map_err(|exit| Status::BadArguments.of(exit).into_etcd())?;
     super::dispatch(&global, matches).map_err(Failure::into_etcd)
 }

@@ -52,6 +52,10 @@ impl Status {
 impl Failure {
     /// Converts it to the exit of etcd's program.
     pub(super) fn into_etcd(self) -> Exit {
+        // etcd has no waits, so the verdict of one has only our form.
+        if self.own.verdict.is_some() {
+            return *self.own;
+        }
         if self.reason.is_empty() {
             return Exit::plain(self.status, "");
         }

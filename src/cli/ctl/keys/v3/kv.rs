@@ -127,9 +127,7 @@ fn put_as_change(context: &Context, matches: &ArgMatches, request: PutRequest) -
         ..context.global.clone()
     };
     if global.is_etcd_command {
-        // The history is not a part of the v3 API, so gRPC cannot reach it.
         global.is_etcd_command = false;
-        global.tls = global.tls.without_h2();
         // As in etcd, use only the given endpoints, and let `--command-timeout` limit each call.
         global.sync = false;
         global.timeout = global.timeout.or(global.total_timeout.take());
@@ -250,7 +248,7 @@ pub(super) fn get(context: &Context, matches: &ArgMatches) -> Outcome {
     context.run(async |session| {
         let response = session.client.call(&request).await?;
         printer.print(&response)?;
-        if response.count == 0 && !context.global.is_etcd_command {
+        if response.count == 0 {
             hints::suggest_tree(context.global.mode, session, &request.key).await;
         }
         Ok(())

@@ -133,9 +133,8 @@ fn contend(
         let ttl = Duration::from_secs(lease.ttl.unsigned_abs());
         let mut expiry = pin!(renew(client, lease.id, ttl));
         let mut is_lost = false;
-        let http = session.over_http1();
-        let publisher = Publisher::start(&http.client);
-        let drain = watch_drains(&http).without_warning();
+        let publisher = Publisher::start(&session.client);
+        let drain = watch_drains(session).without_warning();
         publish(&publisher, &name, "waiting", Level::Ok);
         let acquiring = async {
             let own = wait_until_first(client, prefix, &put).await?;
@@ -143,7 +142,7 @@ fn contend(
                 return Ok(own);
             }
             let _ = drain.check(CHECK_TIMEOUT).await;
-            let rivals = Rivals::new(&http.client, Api::V3, &name);
+            let rivals = Rivals::new(&session.client, Api::V3, &name);
             let own = wait_for_rivals(client, own, rivals).await;
             own.inspect(|_| report(&format!("holding {name}")))
         };

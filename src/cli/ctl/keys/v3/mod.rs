@@ -32,10 +32,10 @@ use clap::{Arg, ArgMatches, Command, value_parser};
 use oxetcd_client::v3::prefix_end;
 
 use crate::frame::args::{self, subcommand};
-use crate::frame::global;
 use crate::frame::notation::{ZERO, format_lease, parse_lease};
 use crate::frame::policy::{self, ChoosePolicy, Policy};
 use crate::frame::terminal::output;
+use crate::frame::{global, host_access};
 use crate::{Exit, GlobalOptions};
 use context::{Context, Span};
 use failure::Outcome;
@@ -102,7 +102,7 @@ pub(crate) fn command() -> Command {
              etcdctl v3 get --prefix /service/\n\
              \n\
              The v3 keyspace is separate from the v2 keys of the other commands. Flags and output are those of etcd's \
-             etcdctl 3.5; the global options and the exit status are those of this program. Also works with etcd 3.4 \
+             etcdctl 3.5; the global options and the exit status are those of this program. Also works with etcd 3.3 \
              and later.",
         )
         .args(global::output_flags())
@@ -150,7 +150,9 @@ fn dispatch(global: &GlobalOptions, matches: &ArgMatches) -> Outcome {
     let (name, inner) = subcommand(matches)?;
     let verb = VERBS.iter().find(|verb| verb.name == name);
     let verb = verb.ok_or_else(|| Exit::usage(format!("unknown command {name}")))?;
-    let context = Context::new(global, Printer::new(global.output, matches));
+
+    let global = host_access::adopt_for_endpoints(global)?;
+    let context = Context::new(&global, Printer::new(global.output, matches));
     (verb.run)(&context.with_span(verb.span), inner)
 }
 

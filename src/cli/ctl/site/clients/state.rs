@@ -9,12 +9,12 @@ use oxetcd_base::access::{Permissions, site_layout as layout};
 use oxetcd_fleet::report::Level;
 use oxetcd_fleet::services::view::{Advice, Finding};
 use oxetcd_fleet::site::{SiteClient, SiteStatus};
+use oxetcd_lifecycle::diagnosis::expiry::rate_now;
 use oxetcd_site::{Check, Client, Compiled, Diagnostic, Header};
 
 use super::certificate::Certificate;
 use super::format_grants;
 use crate::Exit;
-use crate::cluster::health::expiry::rate_now;
 use crate::site::locate::format_program;
 
 /// The time by which an enrolment may outlast its certificate, in seconds. It covers differences between clocks.

@@ -6,6 +6,7 @@
 # shellcheck shell=sh disable=SC2154 # The caller sets the variables that each step names.
 set -eu
 export PATH=/usr/sbin:/usr/bin:/sbin:/bin LC_ALL=C ETCDCTL_DEFAULT_API=2
+unset ETCDCTL_API
 export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
 umask 022
 cd /

@@ -26,6 +26,8 @@ pub(crate) enum PendingWork {
     Revert(u64),
     /// The automatic undo of the change with this ID.
     Undo(u64),
+    /// The commands of event hooks.
+    Events,
 }
 
 /// Makes SIGINT and SIGTERM print the pending work before they end the process.
@@ -91,6 +93,9 @@ fn describe(work: PendingWork) -> String {
         PendingWork::Revert(id) => format!(
             "interrupted, but change {id}, which is a revert, continues on the hosts\n  \
              to follow it again: repeat this command"
+        ),
+        PendingWork::Events => String::from(
+            "interrupted, but the hosts still run the command; etcdctl host list shows where it has failed",
         ),
         PendingWork::Undo(id) => format!(
             "interrupted; change {id} has failed, and its undo continues on the hosts\n  \

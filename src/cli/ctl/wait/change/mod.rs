@@ -2,13 +2,16 @@
 //!
 //! The leader records the outcome of each change, and performs any
 //! automatic undo. The `Observer` polls until the job has a verdict, and this module reports it.
+//! `verdict` composes the last line from the words of `in_force`.
 
+pub(crate) mod in_force;
 pub(crate) mod instances;
 pub(crate) mod interruption;
 mod leftovers;
 pub(crate) mod report;
 mod running_units;
 pub(crate) mod verb;
+mod verdict;
 
 use std::time::Duration;
 
@@ -17,9 +20,7 @@ use serde_json::json;
 use oxetcd_base::api::Api;
 use oxetcd_fleet::history::{AppliedChange, ByteString};
 use oxetcd_fleet::rollout::advice::format_host_command;
-use oxetcd_fleet::rollout::{
-    AutomaticUndo, ChangeOutcome, ChangeProgress, HookResult, HookStage, KeyScope,
-};
+use oxetcd_fleet::rollout::{ChangeProgress, HookResult, HookStage, KeyScope};
 use oxetcd_fleet::services::view::ServiceView;
 use oxetcd_rollout::verdict::{
     AwaitedInstances, ChangeFault, ChangeRole, ChangeVerdict, Goal, Job, Question, ValueLoss,
@@ -42,6 +43,7 @@ use super::progress::{print_progress, print_warning};
 use crate::Exit;
 use crate::frame::session::Session;
 use crate::frame::terminal::diff::to_safe_line;
+use crate::frame::terminal::live::can_redraw;
 
 pub(crate) struct ChangeWait<'a> {
     pub(crate) session: &'a Session,
@@ -81,10 +83,12 @@ impl<'a> ChangeWait<'a> {
         let job = self.to_job();
         let mut observer = Observer::new(self.session, self.hooks, self.file, job, deadline);
 
-        match self.await_fault(&mut observer).await? {
-            Some(fault) => Err(self.explain_fault(&observer, fault).await),
-            None => Ok(()),
+        if let Some(fault) = self.await_fault(&mut observer).await? {
+            return Err(self.explain_fault(&observer, fault).await);
         }
+        let verdict = Box::pin(self.describe_success(&observer)).await;
+        self.report.set_verdict(verdict);
+        Ok(())
     }
 
     /// Does the same as [`Self::follow`], and also waits for the instances of `site`.
@@ -164,8 +168,14 @@ impl<'a> ChangeWait<'a> {
         }
 
         if let Some(decisive) = find(find_decisive_change(&observer.seen)) {
+            // The error of a change that has not succeeded has the states of its hosts.
+            let mut hosts = String::new();
+            if decisive.has_succeeded() {
+                hosts = self.select_hosts(decisive.format_hosts(), true);
+            }
             let is_undo = self.verb == Verb::Undo;
-            self.report_change("wait", is_undo, decisive).await?;
+            self.report_change("wait", &hosts, is_undo, decisive)
+                .await?;
         } else if let Some(keys) = &observer.keys {
             let hosts = self.select_hosts(keys.format_hosts(), keys.to_result().is_ok());
             let json = keys.to_json(self.session).await;
@@ -225,26 +235,14 @@ impl<'a> ChangeWait<'a> {
         exit
     }
 
-    async fn explain_change(&mut self, observer: &Observer<'_>, id: u64) -> Exit {
-        let exit = Exit::incomplete(self.describe_change(observer, id).await);
-
-        match observer.find_change(id) {
-            Some(failed) if failed.is_undone_by_cluster() => {
-                exit.with_note(&self.describe_undo(failed).await)
-            }
-            Some(failed) if failed.is_in_effect() => {
-                exit.with_note(&self.describe_standing(failed))
-            }
-            Some(_) | None => exit,
-        }
-    }
-
     /// Says why change `id` has not succeeded.
     async fn describe_change(&self, observer: &Observer<'_>, id: u64) -> String {
-        match observer.find_change(id) {
-            Some(change) => change.explain(self.session, &observer.deadline).await,
-            None => format!("change {id} has not succeeded"),
-        }
+        let Some(change) = observer.find_change(id) else {
+            return format!("change {id} has not succeeded");
+        };
+        let mut lines = vec![format!("change {id} {}", change.summarize())];
+        lines.extend(change.explain(self.session, &observer.deadline).await);
+        lines.join("\n")
     }
 
     /// Says why the change `id` of another job is not in force. First waits for its automatic undo,
@@ -285,24 +283,27 @@ impl<'a> ChangeWait<'a> {
 
     /// Adds to `exit`, the failure of the present keys, what has become of the job's change.
     fn explain_keys(&self, exit: Exit) -> Exit {
+        let summary = self.summarize_missing();
         let Some(id) = self.change.id else {
-            let note = "this run changed no key; etcdctl history lists the earlier changes";
-            return exit.with_note(note);
+            let exit = exit.with_note("etcdctl history lists the earlier changes");
+            return exit.with_verdict(&format!("{summary} This run changed no key."));
         };
-        exit.with_note(&format!(
-            "change {id} was not undone, because the failure is about other keys"
+        exit.with_verdict(&format!(
+            "{summary} Change {id} was not undone, because the failure is about other keys."
         ))
     }
 
     /// Builds the error for values that are not in force, although the job's change has not failed.
     fn explain_missing(&self, reason: &str) -> Exit {
-        let noun = self.noun();
-        let summary = if self.applies_single_key() {
-            "the value is not in force".to_owned()
-        } else {
-            format!("not all of the {noun} is in force")
-        };
-        Exit::incomplete(format!("{summary}\n{reason}\n{}", self.advise_repetition()))
+        let details = [reason.to_owned(), self.advise_repetition()];
+        Exit::from_verdict(&details, &self.summarize_missing())
+    }
+
+    fn summarize_missing(&self) -> String {
+        if self.applies_single_key() {
+            return "The value is not in force on all hosts.".to_owned();
+        }
+        format!("Not all of the {} is in force.", self.noun())
     }
 
     fn advise_repetition(&self) -> String {
@@ -378,16 +379,16 @@ impl<'a> ChangeWait<'a> {
         self.report.add_json("unwatched", json!(unwatched));
     }
 
-    /// Adds the states of a change's hooks to the report, and warns of what the change has left behind.
+    /// Adds the states of a change's hooks to the report, with `hosts` as their text, and warns of what the change has left behind.
     async fn report_change(
         &mut self,
         field: &str,
+        hosts: &str,
         is_undo: bool,
         followed: &FollowedChange,
     ) -> Result<(), Exit> {
         let json = followed.to_json(self.session).await;
-        let hosts = self.select_hosts(followed.format_hosts(), followed.has_succeeded());
-        self.report.add(field, &hosts, json)?;
+        self.report.add(field, hosts, json)?;
         report_leftovers(self.session, &followed.progress, self.report);
 
         if followed.has_succeeded() {
@@ -403,35 +404,23 @@ impl<'a> ChangeWait<'a> {
         Ok(())
     }
 
-    /// Waits until the hosts have applied the automatic undo of a failed change. Returns a message
-    /// that describes the result.
-    async fn describe_undo(&mut self, failed: &FollowedChange) -> String {
-        let undone = format!("change {} was undone", failed.id);
-        let Some(undo) = failed.progress.undone_by else {
-            return format!("{undone}; etcdctl history shows whether the hosts have followed");
-        };
-
-        match self.follow_undo(failed.id, undo).await {
-            Ok(()) if failed.has_caused_halt() => format!("{undone}, which has ended the halt"),
-            Ok(()) => undone,
-            Err(exit) => format!("{undone}, but after that: {}", exit.reason()),
-        }
-    }
-
-    async fn follow_undo(&mut self, failed: u64, undo: u64) -> Result<(), Exit> {
+    /// Waits for the automatic undo of the change `failed`, and adds that undo to the report.
+    async fn follow_undo(&mut self, failed: u64, undo: u64) -> Result<Observer<'a>, Exit> {
         set_pending(Some(PendingWork::Undo(failed)));
         let counts = count_keys(self.session, undo).await?;
-        self.report.add_change("undo", &counts, Some(failed))?;
+        if can_redraw() {
+            self.report.add_json("undo", json!(counts));
+        } else {
+            // In a log, this line separates the progress of the undo from that of the change.
+            self.report.add_change("undo", &counts, Some(failed))?;
+        }
 
-        let (observer, verdict) = self.await_undo(failed, undo).await?;
+        let (observer, _) = self.await_undo(failed, undo).await?;
         let id = find_decisive_change(&observer.seen).unwrap_or(undo);
         if let Some(followed) = observer.find_change(id) {
-            self.report_change("undoWait", true, followed).await?;
+            self.report_change("undoWait", "", true, followed).await?;
         }
-        if verdict == ChangeVerdict::InForce {
-            return Ok(());
-        }
-        Err(Exit::incomplete(self.describe_change(&observer, id).await))
+        Ok(observer)
     }
 
     /// Waits for the verdict on `undo`, which takes back the change `failed`.
@@ -454,50 +443,6 @@ impl<'a> ChangeWait<'a> {
 
         let verdict = ended.map_err(|(_, exit)| exit)?;
         Ok((observer, verdict))
-    }
-
-    /// Returns the status and advice for a change that has not succeeded, but whose values are still in effect.
-    fn describe_standing(&self, followed: &FollowedChange) -> String {
-        let id = followed.id;
-        let remedy = self.advise_repetition();
-        let is_own = self.change.id == Some(id);
-        let wants_undo = self.verb
-            == Verb::Apply {
-                undo_on_failure: true,
-            };
-
-        if is_own && self.verb == Verb::Undo {
-            return format!("the keys stay as change {id} has restored them");
-        }
-
-        // An undo would bring back the abandoned change after a revert, and would retire running
-        // services after a rebuild or a restore.
-        if self.verb == Verb::Revert || self.applies_site() && !wants_undo {
-            return format!("change {id} stays in effect; {remedy}");
-        }
-
-        let state = match &followed.progress.outcome {
-            Some(ChangeOutcome::Failed {
-                undo: AutomaticUndo::Declined { reason },
-                ..
-            }) => {
-                // Do not suggest `etcdctl undo`, because whatever prevented the automatic undo may also apply to a
-                // manual undo.
-                return format!("change {id} was not undone, because {reason}; {remedy}");
-            }
-            Some(ChangeOutcome::Failed { .. }) if wants_undo && !self.applies_site() => {
-                "was not undone, because it was made without --undo-on-failure"
-            }
-            Some(ChangeOutcome::Failed { .. }) => "was not undone",
-            Some(_) | None if is_own && wants_undo && self.applies_site() => {
-                "is still in progress, and will be undone if it fails"
-            }
-            Some(_) | None if is_own && wants_undo => {
-                "is still in progress, and --undo-on-failure stays in effect"
-            }
-            Some(_) | None => "is still in progress",
-        };
-        format!("change {id} {state}; to take it back, run etcdctl undo {id}")
     }
 
     /// Appends a note to `exit` that the change was written, and that only the wait has failed.

@@ -14,6 +14,8 @@ use crate::{Exit, Output};
 pub(crate) struct ChangeReport {
     output: Output,
     fields: Map<String, Value>,
+    /// The last line of the text, if the command succeeds.
+    verdict: Option<String>,
 }
 
 impl ChangeReport {
@@ -21,6 +23,7 @@ impl ChangeReport {
         Self {
             output,
             fields: Map::new(),
+            verdict: None,
         }
     }
 
@@ -68,6 +71,21 @@ impl ChangeReport {
         self.add(field, &text, json!(change))
     }
 
+    /// Sets the line that ends the text, below any later warnings. A failure has a verdict of its own.
+    pub(crate) fn set_verdict(&mut self, verdict: String) {
+        self.verdict = Some(verdict);
+    }
+
+    /// Appends `sentences` to the verdict, and returns the whole of it.
+    pub(crate) fn extend_verdict(&mut self, sentences: &str) -> &str {
+        let verdict = self.verdict.get_or_insert_default();
+        if !verdict.is_empty() {
+            verdict.push(' ');
+        }
+        verdict.push_str(sentences);
+        verdict
+    }
+
     /// Drops the collected JSON fields, because the command begins again.
     pub(crate) fn clear(&mut self) {
         self.fields.clear();
@@ -80,9 +98,15 @@ impl ChangeReport {
         }
     }
 
-    /// Prints the collected JSON, and returns `outcome`. The JSON is printed even on failure, as scripts need the
+    /// Prints the verdict or the collected JSON, and returns `outcome`. The JSON is printed even on failure, as scripts need the
     /// change's ID.
     pub(crate) fn finish(self, outcome: Result<(), Exit>) -> Result<(), Exit> {
+        if let Some(verdict) = &self.verdict
+            && outcome.is_ok()
+            && self.output != Output::Json
+        {
+            return print_unless_closed(&format!("{verdict}\n"));
+        }
         if self.fields.is_empty() {
             return outcome;
         }

@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
+use oxetcd_base::util::pace::Pace;
 use oxetcd_fleet::report::own::Reporter;
 
 use super::{NAMES_MAX, Query, Reports, TIMEOUT, lock};
 
-/// The shortest time between two notices. Reports that change meanwhile share the next one.
+/// The time between two notices while reports keep changing. Reports that change meanwhile share the next one.
 const NOTICE_PAUSE: Duration = Duration::from_millis(100);
 
 /// Returns a channel that signals each push that changes the report of this host.
@@ -51,6 +52,7 @@ impl Reports {
     pub(super) async fn send_notices(self: &Arc<Self>) {
         let mut changes = self.subscribe();
         let mut deliveries = JoinSet::new();
+        let mut pace = Pace::default();
 
         loop {
             let hosts = self.take_changed_hosts();
@@ -68,7 +70,7 @@ impl Reports {
                 });
             }
 
-            sleep(NOTICE_PAUSE).await;
+            pace.pause(NOTICE_PAUSE).await;
             while deliveries.try_join_next().is_some() {}
         }
     }

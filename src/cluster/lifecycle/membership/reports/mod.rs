@@ -6,6 +6,7 @@
 mod changes;
 mod completeness;
 mod names;
+mod orders;
 mod outputs;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -27,6 +28,7 @@ use oxetcd_base::cluster::{Member, MemberId, Refusal, RefusalKind, peer_address}
 use oxetcd_base::util::mutex::lock;
 use oxetcd_fleet::report::instance::{Instance, Sightings};
 use oxetcd_fleet::report::own::Reporter;
+use oxetcd_fleet::report::restarts::RestartOrder;
 use oxetcd_fleet::report::table::{Full, HeardReport, SharedEntry, Table};
 use oxetcd_fleet::report::view::{self, Enrolment, FleetView, Host, Presence, Role};
 use oxetcd_fleet::report::{self, Heartbeat, RefusedHost, Report, to_json};
@@ -104,6 +106,8 @@ enum Query {
     Changed(String, Vec<String>),
     /// The output of a failed step.
     Output(FailureId),
+    /// An order for the hooks of the member's host and of its workers.
+    Restart(RestartOrder),
 }
 
 /// The proof with which a worker or standby reports.
@@ -504,6 +508,10 @@ impl Reports {
             }
             Query::Changed(sender, hosts) => {
                 Box::pin(self.handle_notice(&sender, hosts)).await;
+                to_json(&())
+            }
+            Query::Restart(order) => {
+                self.keep_order(order);
                 to_json(&())
             }
             Query::Output(failure) => to_json(&lock(&self.outputs).share(failure)),

@@ -520,7 +520,7 @@ fn list_obstacles(tree: &Tree, origin: &Origin, member: u64) -> Vec<String> {
     } else if tree.version().is_some_and(|version| version < (3, 4)) {
         obstacles.push(format!(
             "the cluster version is {version:?}, and only 3.4 to 3.7 are taken over; run one of these on every member of etcd, \
-             or move its keys with 'etcdctl export' and 'etcdctl import'"
+             or save a snapshot with etcd's own etcdctl, and restore it with 'etcdutl snapshot restore'"
         ));
     }
     if tree.is_removed(member) {

@@ -52,6 +52,11 @@ pub enum CopyError {
     Io(#[from] io::Error),
 }
 
+/// Returns whether `directory` holds a copy from before a migration, whether or not that copy is still valid.
+pub fn has_migration_copy(directory: &Path) -> bool {
+    directory.join(FOLDER).is_dir()
+}
+
 impl DataDir {
     /// Returns whether the directory has a copy of this member, and every start since the copy was announced by
     /// [`DataDir::extend_copy`].

@@ -48,7 +48,7 @@ use super::log::segment;
 use super::log::{LogOptions, Wal};
 use super::snapshot;
 use access::check_access;
-pub use copy::CopyError;
+pub use copy::{CopyError, has_migration_copy};
 use lock::lock;
 use notes::NOTE_FILES;
 use owner::{current_user, owner_name};

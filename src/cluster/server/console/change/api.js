@@ -2,8 +2,9 @@
 // Reads all that the page of one change shows.
 
 import { read, readFailures } from '../hosts/api.js';
+import { nameState } from '../outcome.js';
 import { messageOf } from '../v3/api.js';
-import { toWords } from './progress.js';
+import { readCurrentValues } from './values.js';
 
 /**
  * @typedef {import('../recorded.js').RecordedChange} RecordedChange
@@ -29,10 +30,14 @@ import { toWords } from './progress.js';
  * @property {Activity[]} activities
  * @property {import('../hosts/api.js').Rollout[]} rollouts
  * @property {FailedHook[]} failed
+ * @property {import('./values.js').CurrentValue[]} values The present values of its keys, if it has failed.
  */
 
 /** The number of failed hooks whose output is read. */
 const FAILURES_MAX = 5;
+
+/** The number of hooks of a superseded change that are searched for a failure with its values. */
+const SEARCHED_MAX = 20;
 
 /** The number of later changes that are searched for the cause of a host's last failure. */
 const LATER_MAX = 10;
@@ -57,7 +62,11 @@ export async function readProgress({ id, outcome }) {
   const request = { method: 'POST', body: JSON.stringify({ change: id }), isOptional: true };
   /** @type {Progress} */
   const progress = await read('/v2/rollouts/progress', request).catch((error) => ({ hooks: [], error: messageOf(error) }));
-  return outcome.kind === 'in-progress' ? progress : { ...progress, hooks: progress.hooks.map(toFinalResult) };
+  if (outcome.kind === 'in-progress') return progress;
+
+  // The stages of a superseded change are those of the change that has replaced it.
+  if (outcome.kind === 'superseded') return { ...progress, hooks: progress.hooks.map((hook) => ({ ...hook, stage: 'superseded' })) };
+  return { ...progress, hooks: progress.hooks.map(toFinalResult) };
 }
 
 /**
@@ -65,9 +74,10 @@ export async function readProgress({ id, outcome }) {
  * @type {(result: HookResult) => HookResult}
  */
 function toFinalResult(result) {
+  if (result.stage === 'rolling-back' && result.phase === 'rolled-back') return { ...result, stage: 'failed' };
   if (!UNDER_WAY.includes(result.stage)) return result;
 
-  const ending = `it was ${toWords(result.stage)} when the change ended`;
+  const ending = `it was ${nameState(result.stage)} when the change ended`;
   return { ...result, stage: 'unfinished', reason: result.reason ? `${ending}: ${result.reason}` : ending };
 }
 
@@ -77,21 +87,43 @@ function toFinalResult(result) {
  */
 export async function readChange(id, known) {
   const change = await readRecord(id, known);
-  if (!change) return { change, progress: { hooks: [] }, activities: [], rollouts: [], failed: [] };
+  if (!change) return { change, progress: { hooks: [] }, activities: [], rollouts: [], failed: [], values: [] };
 
   const isRunning = change.outcome?.kind === 'in-progress';
-  const mayHalt = change.outcome?.kind === 'failed' && !change.undoneBy;
+  const hasFailed = change.outcome?.kind === 'failed';
+  const mayHalt = hasFailed && !change.undoneBy;
   // The steps and the causes of waits only add detail to the stages, so the page does without them after a failure.
-  const [progress, activities, overview] = await Promise.all([
+  const [progress, activities, overview, values] = await Promise.all([
     readProgress(change),
     isRunning ? read('/v2/fleet/activity', { isOptional: true }).catch(() => []) : [],
     isRunning || mayHalt ? read('/v2/rollouts', { isOptional: true }).catch(() => null) : null,
+    hasFailed ? readCurrentValues(change) : [],
   ]);
 
-  const results = progress.hooks.filter(({ stage }) => stage === 'failed' || stage === 'rolling-back');
-  const failed = await Promise.all(results.slice(0, FAILURES_MAX).map((result) => (
+  const failed = await (change.outcome?.by ? listFailedAttempts : listFailedHooks)(change, progress);
+  return { change, progress, activities, rollouts: overview?.rollouts ?? [], failed, values };
+}
+
+/** @type {(change: RecordedChange, progress: Progress) => Promise<FailedHook[]>} */
+function listFailedHooks(change, { hooks }) {
+  const results = hooks.filter(({ stage }) => stage === 'failed' || stage === 'rolling-back');
+  return Promise.all(results.slice(0, FAILURES_MAX).map((result) => (
     findFailure(change, result).then((failure) => ({ result, failure }), (error) => ({ result, error: messageOf(error) })))));
-  return { change, progress, activities, rollouts: overview?.rollouts ?? [], failed };
+}
+
+/**
+ * Lists the hooks whose last failure was with the values of a superseded change. The cluster records no other attempts.
+ * @type {(change: RecordedChange, progress: Progress) => Promise<FailedHook[]>}
+ */
+async function listFailedAttempts(change, { hooks }) {
+  const [successor] = await readHistory({ id: String(change.outcome?.by) });
+  const end = successor?.index ?? change.index + 1;
+
+  const attempts = await Promise.all(hooks.slice(0, SEARCHED_MAX).map(async (result) => {
+    const failures = await readFailures(result.host).catch(() => []);
+    return { result, failure: failures.find(({ hook, index }) => hook === result.hook && index >= change.index && index < end) };
+  }));
+  return attempts.filter(({ failure }) => failure).slice(0, FAILURES_MAX);
 }
 
 /** @type {(id: string, known?: RecordedChange | null) => Promise<RecordedChange | null>} */

@@ -8,9 +8,10 @@ import { labelHost } from '../hosts/names.js';
 import { adviseOnHalt } from '../hosts/rollouts.js';
 import { nameSteps, prefixStep } from '../hosts/steps.js';
 import { describeWait } from '../hosts/waits.js';
+import { nameResult } from '../outcome.js';
 import { formatTime } from '../recorded.js';
 import { isSameHook } from './api.js';
-import { sortByUrgency, toLevel, toWords } from './progress.js';
+import { sortByUrgency, toLevel } from './progress.js';
 
 /**
  * @typedef {import('./api.js').ChangeDetails} ChangeDetails
@@ -32,9 +33,6 @@ const STEP_NAMES = {
   return: 'returning to the balancers',
   contact: 'checking the contact with the cluster',
 };
-
-/** @type {Record<string, string>} What has become of the files of a failed host, by the phase in its rollout. */
-const AFTERMATHS = { 'rolled-back': 'rolled back', rejected: 'no file was replaced' };
 
 /** @type {(text: string) => HTMLElement} */
 const createHint = (text) => element('p', { class: 'hint' }, text);
@@ -66,9 +64,8 @@ export function createHooks(details, place) {
 }
 
 /** @param {HookResult} result */
-function describeStage({ stage, phase = '', changed }) {
-  if (stage === 'failed' && phase in AFTERMATHS) return `failed, ${AFTERMATHS[phase]}`;
-  return changed === false ? `${toWords(stage)}, unchanged` : toWords(stage);
+function describeStage(result) {
+  return result.changed === false ? `${nameResult(result)} (no file changed)` : nameResult(result);
 }
 
 /**

@@ -6,7 +6,8 @@ import { createLines, createMark } from '../hosts/elements.js';
 import { createAuthor, createDiff, createTime } from '../recorded.js';
 import { fromText, toDisplay } from '../v3/bytes.js';
 import { createFailures, createHooks } from './hooks.js';
-import { createChangeLink, createOutcome, createProgress } from './progress.js';
+import { createChangeLink, createOutcome, createProgress, linkChanges } from './progress.js';
+import { createCurrentValues } from './values.js';
 
 /**
  * @typedef {import('../recorded.js').RecordedChange} RecordedChange
@@ -31,11 +32,14 @@ export function createChangePage(details, place) {
     return { nodes: [element('article', { class: 'change' }, element('header', {}, back, element('p', {}, text)))], summary: '' };
   }
 
+  const successor = change.outcome?.by;
+
   // Each part keeps its position, so that a new one does not reset the scrolling and the folds of those after it.
   const parts = [
-    element('header', {}, back, ...createHeading(change), createProgress(progress)),
+    element('header', {}, back, ...createHeading(change), successor ? explainReplacement(change) : createProgress(progress)),
     createFailures(details, change),
-    progress.hooks.length > 0 ? createSection('hosts', 'Hosts', ...createHooks(details, place)) : null,
+    details.values.length > 0 ? createSection('values', 'In the cluster now', createCurrentValues(change, details.values)) : null,
+    progress.hooks.length > 0 && !successor ? createSection('hosts', 'Hosts', ...createHooks(details, place)) : null,
     progress.lacksReports ? element('p', { class: 'hint' }, 'The member lacks the reports of some hosts, so hooks may be missing.') : null,
     createLeftovers(progress),
     createSection('diff', change.api === 'v3' ? 'v3 keys' : 'Keys', copyDiff(change)),
@@ -63,6 +67,12 @@ function createHeading(change) {
       element('div', {}, element('dt', {}, name), element('dd', {}, fact))))),
     element('p', { class: 'outcome', role: 'status' }, outcome),
   ];
+}
+
+/** @type {(change: RecordedChange) => HTMLElement} */
+function explainReplacement({ outcome }) {
+  const attempt = outcome?.result === 'never-passed' ? ' A host tried them, and they did not pass there.' : '';
+  return element('p', {}, ...linkChanges(`Its values were replaced by change ${outcome?.by} before all hosts had applied them.${attempt}`));
 }
 
 /** @type {(progress: import('./api.js').Progress) => HTMLElement | null} */

@@ -3,16 +3,17 @@
 
 import { element, formatCount, formatPlural } from '../dom.js';
 import { createMark, toHash } from '../hosts/elements.js';
-import { describeOutcome } from '../outcome.js';
+import { describeOutcome, nameResult } from '../outcome.js';
 
 /**
  * @typedef {import('./api.js').HookResult} HookResult
+ * @typedef {Map<string, {stage: string, count: number}>} HostCounts The number of hosts, by the word for their state.
  * @typedef {import('../hosts/api.js').Level | 'unknown'} MarkLevel
  */
 
 /** @type {Record<string, MarkLevel>} The marks of outcomes and stages. Any other gets a neutral one. */
 const MARKS = {
-  succeeded: 'ok', applied: 'ok', failed: 'problem', unable: 'problem', 'rolling-back': 'problem', halted: 'warning', silent: 'warning',
+  succeeded: 'ok', applied: 'ok', failed: 'problem', unable: 'problem', 'rolling-back': 'problem', silent: 'warning',
 };
 
 /** The stages, the most urgent first. A stage of a later release precedes them all. */
@@ -23,9 +24,6 @@ const BY_URGENCY = [
 
 /** @type {(name: string) => MarkLevel} */
 export const toLevel = (name) => MARKS[name] ?? 'unknown';
-
-/** @param {string} name */
-export const toWords = (name) => name.replaceAll('-', ' ');
 
 /** @type {(hooks: HookResult[]) => HookResult[]} */
 export const sortByUrgency = (hooks) => [...hooks].sort((first, second) => BY_URGENCY.indexOf(first.stage) - BY_URGENCY.indexOf(second.stage));
@@ -51,12 +49,12 @@ export const createOutcome = (change) => (change.outcome ? createMark(toLevel(ch
  */
 export function createProgress({ hooks, error }) {
   if (error) return element('p', { class: 'error' }, `The progress cannot be read: ${error}`);
-  if (hooks.length === 0) return null;
+  if (hooks.every(({ stage }) => stage === 'superseded')) return null;
 
   const counts = countHosts(hooks);
-  const total = [...counts.values()].reduce((sum, count) => sum + count);
-  const applied = counts.get('applied') ?? 0;
-  const others = [...counts].filter(([stage]) => stage !== 'applied').map(([stage, count]) => `${formatCount(count)} ${toWords(stage)}`);
+  const total = [...counts.values()].reduce((sum, { count }) => sum + count, 0);
+  const applied = counts.get('applied')?.count ?? 0;
+  const others = [...counts].filter(([word]) => word !== 'applied').map(([word, { count }]) => `${formatCount(count)} ${word}`);
   const figures = [`applied on ${formatCount(applied)} of ${formatPlural(total, 'host')}`, ...others];
   const text = figures.join(', ');
 
@@ -69,27 +67,30 @@ export function createProgress({ hooks, error }) {
 }
 
 /**
- * Counts the hosts at each stage, beginning with `applied`. A host is at the most urgent stage of its hooks.
- * @type {(hooks: HookResult[]) => Map<string, number>}
+ * Counts the hosts in each state, beginning with `applied`. A host is in the most urgent state of its hooks.
+ * @type {(hooks: HookResult[]) => HostCounts}
  */
 function countHosts(hooks) {
-  const counts = new Map([['applied', 0]]);
+  const counts = new Map([['applied', { stage: 'applied', count: 0 }]]);
   const counted = new Set();
-  for (const { host, stage } of sortByUrgency(hooks)) {
-    if (!counted.has(host)) counts.set(stage, (counts.get(stage) ?? 0) + 1);
-    counted.add(host);
+  for (const result of sortByUrgency(hooks)) {
+    if (counted.has(result.host)) continue;
+    counted.add(result.host);
+
+    const word = nameResult(result);
+    counts.set(word, { stage: result.stage, count: (counts.get(word)?.count ?? 0) + 1 });
   }
   return counts;
 }
 
 /**
  * Draws the bar as SVG, because the content security policy forbids widths in `style` attributes.
- * @type {(counts: Map<string, number>, total: number) => Element}
+ * @type {(counts: HostCounts, total: number) => Element}
  */
 function createBar(counts, total) {
   const bar = createShape('svg', { viewBox: `0 0 ${total} 1`, preserveAspectRatio: 'none' });
   let x = 0;
-  for (const [stage, width] of counts) {
+  for (const { stage, count: width } of counts.values()) {
     bar.append(createShape('rect', { x, width, height: 1, 'data-stage': stage, 'data-level': toLevel(stage) }));
     x += width;
   }

@@ -3,6 +3,7 @@
 
 import { send } from '../api.js';
 import { createRecorded, readRecorded } from '../recorded.js';
+import { identifyMarks } from '../secrets.js';
 
 /**
  * @typedef {'ok' | 'warning' | 'problem'} Level
@@ -57,6 +58,7 @@ import { createRecorded, readRecorded } from '../recorded.js';
  * @property {string | null} [output]
  * @property {boolean} [isOutputWithheld]
  * @property {boolean} [isUndoFutile]
+ * @property {number} [firstFailed] The first of several failed changes of the same keys.
  * @property {string} [resumeCommand]
  * @property {import('../outcome.js').Suspect[]} [suspects]
  * @typedef {{hook: string, step: string, reason: string, time: number, index: number, output: string | null, isOutputWithheld: boolean}} Failure
@@ -71,6 +73,7 @@ import { createRecorded, readRecorded } from '../recorded.js';
  * @property {{id: number, outcome: import('../outcome.js').Outcome}} [lastChange]
  * @property {Registration[]} hosts
  * @property {HTMLDetailsElement | null} [change] The last recorded change of its keys.
+ * @property {string} [marks] The secret marks when that change was read.
  * @typedef {object} Service
  * @property {string} name
  * @property {string | null} site
@@ -103,17 +106,18 @@ export const readServices = () => read('/v2/fleet/services');
 export const readFailures = (host) => read(`/v2/fleet/failures?${new URLSearchParams({ host })}`);
 
 /**
- * Reads the rollouts, with the change that each is about. That is taken from `known` while the index and the outcome stay the same.
+ * Reads the rollouts, with the change that each is about. That is taken from `known` while the index, the outcome and the secrets stay the same.
  * @type {(known: Rollout[]) => Promise<Overview>}
  */
 export async function readRollouts(known) {
   /** @type {Overview} */
   const overview = await read('/v2/rollouts');
   /** @param {Rollout} rollout */
-  const identify = (rollout) => JSON.stringify([rollout.api, rollout.keys, findIndex(rollout), rollout.lastChange]);
+  const identify = (rollout) => JSON.stringify([rollout.api, rollout.keys, findIndex(rollout), rollout.lastChange, rollout.marks]);
   const changes = new Map(known.map((rollout) => [identify(rollout), rollout.change]));
 
-  const rollouts = await Promise.all(overview.rollouts.map(async (rollout) => {
+  const rollouts = await Promise.all(overview.rollouts.map(async (listed) => {
+    const rollout = { ...listed, marks: identifyMarks() };
     const change = changes.get(identify(rollout));
     // After a failure, the next poll tries again.
     return { ...rollout, change: change === undefined ? await readChange(rollout).catch(() => undefined) : change };

@@ -2,18 +2,20 @@
 // The list of changes. Each outcome is shown as the cluster has recorded it, and each row opens the page of its change.
 
 import { readProgress } from '../change/api.js';
-import { createChangeLink, createOutcome, createProgress, sortByUrgency, toLevel, toWords } from '../change/progress.js';
+import { createChangeLink, createOutcome, createProgress, sortByUrgency, toLevel } from '../change/progress.js';
 import { element, formatPlural } from '../dom.js';
-import { createAuthor, createKeyNames, createTime, describeAction } from '../recorded.js';
-import { fromText, toDisplay } from '../v3/bytes.js';
+import { nameResult } from '../outcome.js';
+import { createAuthor, createKeyNames, createTime, describeAction, nameKey, toBytes } from '../recorded.js';
+import { fromText, toDisplay, toEscaped } from '../v3/bytes.js';
 import { read } from './api.js';
 import { createCells, createHead, createLines, createMark, toHash } from './elements.js';
 import { labelHost } from './names.js';
+import { adviseOnHalt, findHaltOf } from './rollouts.js';
 import { nameSteps } from './steps.js';
 
 /**
  * @typedef {import('../change/api.js').Progress} Progress
- * @typedef {import('../recorded.js').RecordedChange & {progress: Progress}} Change
+ * @typedef {import('../recorded.js').RecordedChange & {progress: Progress, halt?: import('./api.js').Halt}} Change
  * @typedef {{changes: Change[], more: boolean}} ChangeList
  */
 
@@ -41,7 +43,15 @@ export async function readChanges(before, known) {
   const pages = await Promise.all(['v2', 'v3'].map((api) => read(`/v2/history?api=${api}&${query}`)));
   const all = pages.flatMap((page) => page.changes).sort((first, second) => second.id - first.id);
 
-  const changes = await Promise.all(all.slice(0, PAGE).map(async (change) => ({ ...change, progress: await updateProgress(change, known) })));
+  // An outcome is final, so only the rollouts can tell whether a failure still halts one.
+  const mayHalt = all.some(({ outcome, undoneBy }) => outcome?.kind === 'failed' && !undoneBy);
+  const overview = mayHalt ? await read('/v2/rollouts', { isOptional: true }).catch(() => null) : null;
+
+  const changes = await Promise.all(all.slice(0, PAGE).map(async (change) => ({
+    ...change,
+    progress: await updateProgress(change, known),
+    halt: change.outcome?.kind === 'failed' ? findHaltOf(overview?.rollouts ?? [], change.id) : undefined,
+  })));
   return { changes, more: all.length > PAGE || pages.some((page) => page.more) };
 }
 
@@ -57,7 +67,12 @@ async function updateProgress(change, known) {
  * @type {(list: ChangeList, place: import('./elements.js').Place, wanted: string) => {nodes: HTMLElement[], summary: string}}
  */
 export function createChanges({ changes, more }, { before }, wanted) {
-  const rows = changes.map(createRow).filter((row) => row.textContent?.toLowerCase().includes(wanted));
+  const rows = changes.flatMap((change) => {
+    // A row names at most one key, and none beside a message.
+    const row = createRow(change);
+    const texts = [row.textContent, ...change.keys.flatMap(({ key }) => [nameKey(key), toEscaped(toBytes(key))])];
+    return texts.some((text) => text?.toLowerCase().includes(wanted)) ? [row] : [];
+  });
 
   const nodes = [];
   if (before) nodes.push(element('p', { class: 'empty' }, element('a', { href: '#changes' }, 'Latest changes')));
@@ -71,14 +86,14 @@ export function createChanges({ changes, more }, { before }, wanted) {
 
 /** @type {(change: Change) => HTMLElement} */
 function createRow(change) {
-  const { id, time, message, progress } = change;
+  const { id, time, message, progress, halt } = change;
   const prominent = sortByUrgency(progress.hooks).filter(({ stage }) => PROMINENT.includes(stage));
   const bar = createProgress(progress);
   const cells = [
     createTime(time),
     createAuthor(change),
     message ? element('span', { class: 'message' }, toDisplay(fromText(message))) : createKeyNames(change),
-    createOutcome(change),
+    halt ? element('div', {}, createOutcome(change), createHalt(halt)) : createOutcome(change),
     bar && element('div', {}, bar, createLines(prominent.slice(0, HOOKS_MAX).map(createHook))),
   ];
 
@@ -90,8 +105,12 @@ function createRow(change) {
   );
 }
 
+/** @type {(halt: import('./api.js').Halt) => HTMLElement} */
+const createHalt = (halt) => element('div', { class: 'halt' }, element('strong', {}, 'The rollout is still halted.'), ...adviseOnHalt(halt));
+
 /** @type {(result: import('../change/api.js').HookResult) => HTMLElement} */
-function createHook({ host, hook, key, stage, reason }) {
+function createHook(result) {
+  const { host, hook, key, stage, reason } = result;
   const cause = reason ? ` (${nameSteps(reason, hook, key)})` : '';
-  return createMark(toLevel(stage), element('strong', {}, labelHost(host)), ` ${hook}: ${toWords(stage)}${cause}`);
+  return createMark(toLevel(stage), element('strong', {}, labelHost(host)), ` ${hook}: ${nameResult(result)}${cause}`);
 }

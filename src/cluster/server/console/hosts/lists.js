@@ -2,6 +2,7 @@
 // The lists of hosts, announcers and locks, made of the hosts' reports.
 
 import { element, formatCount, formatPlural, formatSeconds } from '../dom.js';
+import { nameState } from '../outcome.js';
 import { createLines, createMark, sortByLevel } from './elements.js';
 import { MACHINE_ID } from './names.js';
 
@@ -25,7 +26,7 @@ export function formatSeen({ seen }) {
  * Creates the mark of an item with its name and state.
  * @param {Item} item
  */
-export const createItem = ({ name, state, level }) => createMark(level, element('span', { class: 'code' }, name), `: ${state}`);
+export const createItem = ({ name, state, level }) => createMark(level, element('span', { class: 'code' }, name), `: ${nameState(state)}`);
 
 /**
  * Lists the hosts, those with a problem first.

@@ -1,8 +1,9 @@
 // @ts-check
 // The list of rollouts. A record outlives its host, so only a current report confirms it.
 
+import { createChangeLink } from '../change/progress.js';
 import { element, formatCount, formatPlural } from '../dom.js';
-import { describeSuspects } from '../outcome.js';
+import { FAILED_PHASES, describeSuspects, nameState } from '../outcome.js';
 import { toHash as toTreeHash } from '../paths.js';
 import { formatTime } from '../recorded.js';
 import { fromText } from '../v3/bytes.js';
@@ -16,8 +17,6 @@ import { createAdvice, describeFault, describeWait, listFleetGroups } from './wa
  * @typedef {import('./api.js').Host} Host
  * @typedef {import('./api.js').Rollout} Rollout
  */
-
-const FAILURES = ['failed', 'rejected', 'rolling-back', 'rolled-back'];
 
 /** The state of a held hook, which keeps the files of another cluster. */
 const NO_STATE = 'none';
@@ -47,12 +46,11 @@ function createGroup({ api, key, hook, atOnce, halt, pausedAt, hosts, change }, 
     const { name, phase, state, hasTurn, isDrained, blocker, setAside, serviceFault } = host;
     const doubt = findDoubt(byName.get(name), hook);
     const isBehind = phase === 'applied' && (state !== latest || host.waitsFor);
-    const lag = state === NO_STATE ? 'held' : 'behind';
-    const word = isBehind ? lag : phase.replace('-', ' ');
+    const word = nameHost(host, Boolean(halt), Boolean(isBehind));
     const words = [word, setAside && 'set aside', serviceFault && 'unhealthy', hasTurn && 'has the turn', isDrained && 'drained', doubt !== `hook: ${word}` && doubt];
     /** @type {import('./elements.js').Row['level']} */
     let level = phase === 'applied' && !isBehind ? 'ok' : 'unknown';
-    if (FAILURES.includes(phase) || blocker?.isStuck || serviceFault?.isFinal) level = 'problem';
+    if (FAILED_PHASES.includes(phase) || blocker?.isStuck || serviceFault?.isFinal) level = 'problem';
     else if (doubt || serviceFault) level = 'warning';
     const details = listDetails(host, files, byName).map((line) => (typeof line === 'string' ? nameSteps(line, hook, key) : line));
     return { host: name, level, cells: [words.filter(Boolean).join(', '), createLines(details)] };
@@ -74,6 +72,18 @@ function createGroup({ api, key, hook, atOnce, halt, pausedAt, hosts, change }, 
 }
 
 /**
+ * Returns the word for the state of a host, as "etcdctl rollout status" prints it.
+ * @type {(host: import('./api.js').Registration, isHalted: boolean, isBehind: boolean) => string}
+ */
+function nameHost({ phase, state, waitsFor, reason, blocker }, isHalted, isBehind) {
+  if (state === NO_STATE) return 'held';
+  if (phase !== 'waiting' && !isBehind) return nameState(phase);
+  if (reason) return nameState('unable');
+  if (isHalted && (phase === 'waiting' || waitsFor)) return nameState('halted');
+  return blocker?.kind === 'paused' ? 'paused' : 'waiting';
+}
+
+/**
  * Creates the explanation of a halt.
  * @param {import('./api.js').Halt} halt
  * @param {string} hook
@@ -81,12 +91,12 @@ function createGroup({ api, key, hook, atOnce, halt, pausedAt, hosts, change }, 
  * @returns {HTMLElement}
  */
 export function describeHalt(halt, hook, key) {
-  const { host, index, state, reason, time, step, output, isOutputWithheld, suspects } = halt;
-  const when = time ? formatTime(time * 1000) : `index ${index}`;
+  const { host, state, reason, time, step, output, isOutputWithheld, suspects } = halt;
+  const when = time ? ` at ${formatTime(time * 1000)}` : '';
   return element(
     'div',
     { class: 'halt' },
-    createMark('problem', nameSteps(`Halted by ${host} at ${when}${step ? `, in the step ${prefixStep(step, reason)}` : `: ${reason}`}`, hook, key)),
+    createMark('problem', nameSteps(`Halted by ${host}${when}${step ? `, in the step ${prefixStep(step, reason)}` : `: ${reason}`}`, hook, key)),
     output && createLog(output),
     isOutputWithheld || !state ? element('p', { class: 'hint' }, OUTPUT_WITHHELD) : null,
     suspects?.length ? element('p', {}, `Suspects: ${describeSuspects(suspects)}`) : null,
@@ -95,13 +105,21 @@ export function describeHalt(halt, hook, key) {
 }
 
 /**
+ * Returns the active halt of which a change is a suspect.
+ * @type {(rollouts: Rollout[], id: number) => import('./api.js').Halt | undefined}
+ */
+export const findHaltOf = (rollouts, id) => (
+  rollouts.flatMap(({ halt }) => halt ?? []).find(({ suspects }) => suspects?.some((suspect) => suspect.id === id)));
+
+/**
  * Creates the commands that end a halt.
  * @type {(halt: import('./api.js').Halt) => import('./elements.js').Content[]}
  */
-export function adviseOnHalt({ suspects, isUndoFutile, resumeCommand }) {
+export function adviseOnHalt({ suspects, isUndoFutile, firstFailed, resumeCommand }) {
   const changes = (suspects ?? []).flatMap((suspect) => (suspect.kind === 'change' ? [Number(suspect.id)] : []));
   return [
     changes.length > 0 && !isUndoFutile ? createAdvice('To take the change back', `etcdctl undo ${Math.max(...changes)} --wait`) : null,
+    firstFailed ? element('p', {}, 'To go back, write the last good values, which ', createChangeLink(firstFailed, `change ${firstFailed}`), ' has replaced.') : null,
     resumeCommand ? createAdvice('To try the same values again after a repair', resumeCommand) : null,
   ];
 }
@@ -135,5 +153,5 @@ function findDoubt(host, hook) {
   if (host?.state !== 'reporting') return `host ${host?.state ?? 'unknown'}`;
   const item = host.hooks.find(({ name }) => name === hook);
   if (!item) return 'hook not reported';
-  return item.level === 'ok' ? '' : `hook: ${item.state}`;
+  return item.level === 'ok' ? '' : `hook: ${nameState(item.state)}`;
 }

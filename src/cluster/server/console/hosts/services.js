@@ -3,6 +3,7 @@
 
 import { createChangeLink, linkChanges } from '../change/progress.js';
 import { element, formatCount, formatPlural } from '../dom.js';
+import { createProblems } from '../problems.js';
 import { createCells, createHead, createMark, sortByLevel, toHash } from './elements.js';
 import { createLog } from './log.js';
 import { labelHost } from './names.js';
@@ -25,26 +26,29 @@ const HOSTS_MAX = 8;
 const toMarkLevel = ({ level, state }) => (level === 'ok' && !GOOD.includes(state) ? 'unknown' : level);
 
 /**
- * Creates the findings and the table, as far as they contain the lower-case text `wanted`.
+ * Creates the problems, the findings and the table, as far as they contain the lower-case text `wanted`.
  * @type {(view: ServiceView, wanted: string) => HTMLElement[]}
  */
 export function createServices({ services, findings }, wanted) {
   /** @param {HTMLElement} node */
   const matches = (node) => node.textContent?.toLowerCase().includes(wanted);
-  const items = findings.map(createFinding).filter(matches);
+  const items = [...createProblems(findings), ...findings.map(createFinding)].filter(matches);
   const rows = sortByLevel(services).map(createRow).filter(matches);
-  if (items.length + rows.length === 0) return [];
 
-  return [
-    element('ul', { class: 'findings', 'aria-label': 'Faults and changes' }, ...items),
-    element('table', {}, createHead(COLUMNS), element('tbody', {}, ...rows)),
-  ];
+  const nodes = [element('ul', { class: 'findings', 'aria-label': 'Faults and changes' }, ...items)];
+  if (rows.length > 0) nodes.push(element('table', {}, createHead(COLUMNS), element('tbody', {}, ...rows)));
+  return items.length + rows.length > 0 ? nodes : [];
 }
 
 /** @param {ServiceView} view */
-export function summarizeServices({ services }) {
+export function summarizeServices({ services, findings }) {
   const faulty = services.filter(({ level }) => level === 'problem').length;
-  return formatPlural(services.length, 'service') + (faulty > 0 ? `, ${formatCount(faulty)} with a problem` : '');
+  const names = new Set(services.flatMap(({ name, site }) => [name, `${site}.${name}`]));
+  const hooks = findings.filter(({ level, services: [name] }) => level === 'problem' && name && !names.has(name)).length;
+
+  return formatPlural(services.length, 'service')
+    + (faulty > 0 ? `, ${formatCount(faulty)} with a problem` : '')
+    + (hooks > 0 ? `; ${formatPlural(hooks, 'failing hook')}` : '');
 }
 
 /** @type {(finding: import('./api.js').Finding) => HTMLElement} */

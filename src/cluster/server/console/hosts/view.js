@@ -195,7 +195,10 @@ export class HostsView {
     const wanted = this.#filter.value.trim().toLowerCase();
     let page;
     if (place.list === 'services') {
-      page = this.#services && { nodes: createServices(this.#services, wanted), summary: summarizeServices(this.#services) };
+      // The problems are known even if the services are not, as without a quorum.
+      const nodes = createServices(this.#services ?? { services: [], findings: [] }, wanted);
+      if (this.#services) page = { nodes, summary: summarizeServices(this.#services) };
+      else page = nodes.length > 0 ? { nodes, summary: '' } : null;
     } else if (place.id) {
       page = this.#change && createChangePage(this.#change, place);
     } else if (place.list === 'changes') {

@@ -1,6 +1,7 @@
 // @ts-check
 // Creating, changing and deleting a key. Each write is guarded by the revision of the key that the user has seen.
 
+import { isInconclusive } from '../api.js';
 import { ask, describeDeletion } from '../dialogs.js';
 import { element, showMessage, whenSubmitted } from '../dom.js';
 import { showDifference } from '../value.js';
@@ -94,12 +95,15 @@ export class Editor {
   #key = '';
   /** @type {KeyValue | null} */
   #seen = null;
+  /** @type {{value: string, lease: bigint} | null} The last write, until the form is edited again. */
+  #sent = null;
   #close;
 
   /** @param {() => void} close Called when the form is saved or cancelled. */
   constructor(close) {
     this.#close = close;
     whenSubmitted(part('edit'), () => this.#save());
+    part('edit').addEventListener('input', () => { this.#sent = null; });
     part('edit-cancel').addEventListener('click', close);
   }
 
@@ -109,6 +113,8 @@ export class Editor {
    */
   start(current) {
     this.#key = current.key;
+    this.#sent = null;
+    part('edit').classList.remove('edited');
     this.#see(current);
     this.#fields.show(current);
     showMessage(part('edit-error'), null);
@@ -124,6 +130,17 @@ export class Editor {
     const conflict = part('conflict');
     const isShown = !conflict.hidden && conflict.dataset.revision === revision;
     if (isShown || current?.modified === this.#seen?.modified) return;
+
+    // This is the form's own write, whose response is late or lost.
+    if (current && current.value === this.#sent?.value && current.lease === this.#sent.lease) {
+      this.#close();
+      return;
+    }
+
+    const overwrite = () => {
+      this.#see(current);
+      typed('edit', HTMLFormElement).requestSubmit();
+    };
     /** @type {(text: string, click: () => void) => HTMLElement} */
     const button = (text, click) => element('button', { type: 'button', class: 'quiet', click }, text);
     conflict.replaceChildren(...(current
@@ -131,11 +148,11 @@ export class Editor {
         element('p', {}, `This key was changed while you were editing it, at revision ${revision}:`),
         showDifference(this.#seen ? toDisplay(this.#seen.value) : undefined, toDisplay(current.value)),
         button('Use the new value', () => this.start(current)),
-        button('Replace it with mine', () => this.#see(current)),
+        button('Replace it with mine', overwrite),
       ]
       : [
         element('p', {}, 'This key was deleted while you were editing it.'),
-        button('Create it again', () => this.#see(null)),
+        button('Create it again', overwrite),
         button('Discard my change', this.#close),
       ]));
     conflict.dataset.revision = revision;
@@ -153,12 +170,16 @@ export class Editor {
 
   async #save() {
     showMessage(part('edit-error'), null);
+    const key = this.#key;
     try {
-      const { isWritten, current } = await writeKey(this.#key, this.#seen, this.#fields.read());
+      this.#sent = this.#fields.read();
+      const { isWritten, current } = await writeKey(key, this.#seen, this.#sent);
+      if (key !== this.#key) return;
       if (isWritten) this.#close();
       else this.compare(current);
     } catch (error) {
-      showMessage(part('edit-error'), `Not saved: ${messageOf(error)}`);
+      const result = isInconclusive(error) ? 'It is not yet known whether the key was saved' : 'Not saved';
+      showMessage(part('edit-error'), `${result}: ${messageOf(error)}`);
     }
   }
 }

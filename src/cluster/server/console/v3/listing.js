@@ -119,8 +119,8 @@ async function readKeys(place, start, shown) {
       return { key: folder, href: toHash({ list: 'keys', prefix: folder }), cells: () => cells, isFolder: true };
     }
     const { key, value, lease, modified } = first;
-    const cells = [toEscaped(key), isSecret('v3', key) ? MASK : toPreview(value), formatLease(lease), String(modified)];
-    return { key, href: toHash({ ...place, key, lease: 0n }), cells: () => cells, read: first };
+    const cells = () => [toEscaped(key), isSecret('v3', key) ? MASK : toPreview(value), formatLease(lease), String(modified)];
+    return { key, href: toHash({ ...place, key, lease: 0n }), cells, read: first };
   });
   return { ...page, items };
 }

@@ -93,8 +93,9 @@ export class Panel {
     if (found) this.#history.load(found.revision);
   }
 
-  /** Draws the remaining time again. */
+  /** Draws the remaining time again, and masks a key that has become secret. */
   tick() {
+    if (this.#place.key) this.#secret.update(isSecret('v3', this.#place.key));
     const shown = document.getElementById('v3-key-ttl');
     if (shown && this.#lease) setText(shown, remaining(this.#lease));
   }

@@ -91,7 +91,7 @@ export class V3View {
     }
     showMessage(part('range'), place.from ? describe(place) : null);
     if (!place.key && !place.lease) delete document.body.dataset.key;
-    this.#panel.reset(place);
+    if (!previous || previous.key !== place.key || previous.lease !== place.lease) this.#panel.reset(place);
     if (!previous || toHash(listOf(previous)) !== toHash(listOf(place))) {
       this.#stopWatch();
       this.#listing.reset(place);
@@ -110,7 +110,7 @@ export class V3View {
     delete document.body.dataset.key;
   }
 
-  /** Drops all that was read with the rights of the previous user. */
+  /** Drops all that was read before a login. */
   forget() {
     this.hide();
     part('changes').replaceChildren();
@@ -178,6 +178,7 @@ export class V3View {
   async #load(place, status) {
     const [list, panel] = await Promise.allSettled([this.#listing.load(), this.#panel.load()]);
     if (place !== this.#place) return;
+    if (panel.status === 'rejected' && isDenied(panel.reason)) this.#panel.reset(place);
     if (list.status === 'rejected') {
       this.#stopWatch();
       this.#actions.connection(isDenied(list.reason) ? 'denied' : 'interrupted');
@@ -227,8 +228,8 @@ export class V3View {
   #goToFilter() {
     if (!this.#place) return;
     try {
-      const [prefix, { from, to }] = [fromEscaped(input('prefix').value), this.#place];
-      window.location.replace(toHash({ list: 'keys', ...(prefix ? { prefix } : { from, to }), search: input('search').value }));
+      const [prefix, { from, to, key }] = [fromEscaped(input('prefix').value), this.#place];
+      window.location.replace(toHash({ list: 'keys', ...(prefix ? { prefix } : { from, to }), search: input('search').value, key }));
     } catch (error) {
       showMessage(part('notice'), messageOf(error));
     }

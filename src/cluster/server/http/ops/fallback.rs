@@ -27,6 +27,7 @@ fn describe_member(api: &ApiState) -> Fallback {
 
     Fallback {
         members: others.map(|member| member.client_url.clone()).collect(),
+        is_forwarding: false,
         credentials: api.service.export_credentials(),
     }
 }
@@ -40,6 +41,7 @@ fn describe_proxy(proxy: &ProxyApi) -> Fallback {
     let route = proxy.upstream.route.borrow();
     Fallback {
         members: route.members.iter().map(Address::url).collect(),
+        is_forwarding: true,
         credentials: proxy.upstream.export_credentials(),
     }
 }

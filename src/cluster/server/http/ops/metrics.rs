@@ -19,6 +19,10 @@ use crate::http::{ApiState, ServerMetrics};
 
 /// Returns the metrics of a member.
 pub(crate) async fn member(api: &ApiState, request: &HeaderMap) -> Reply {
+    encode(sample_member(api).await, request)
+}
+
+pub(super) async fn sample_member(api: &ApiState) -> Sample {
     let mut sample = Sample::default();
     {
         let view = api.service.applied();
@@ -48,7 +52,7 @@ pub(crate) async fn member(api: &ApiState, request: &HeaderMap) -> Reply {
     sample_hosts(&mut sample, &hosts, api.service.count_expiring_clients());
     api.policy.metrics.sample(&mut sample).await;
     rare::complete(&mut sample);
-    encode(sample, request)
+    sample
 }
 
 /// Returns the metrics of a server that is not a member.

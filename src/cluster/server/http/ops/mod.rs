@@ -8,6 +8,7 @@ pub(super) mod host_poll;
 pub(super) mod metrics;
 pub(super) mod monitoring;
 pub(super) mod observed;
+pub(super) mod problems;
 pub(super) mod relay;
 pub(super) mod requests;
 pub(super) mod server_metrics;

@@ -87,7 +87,7 @@ pub(crate) async fn respond<B>(
     }
 }
 
-async fn fetch(
+pub(super) async fn fetch(
     api: &ApiState,
     member: &Member,
     endpoint: MonitoringRoute,

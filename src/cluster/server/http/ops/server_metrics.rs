@@ -11,6 +11,7 @@ use oxetcd_base::cluster::Address;
 use oxetcd_base::metrics::Sample;
 use oxetcd_base::proto::VERSION;
 use oxetcd_base::util::mutex::lock;
+use oxetcd_lifecycle::migrate::has_migration_copy;
 use oxetcd_system::config::table::help::COMMIT;
 use oxetcd_system::host::{memory_limit, process};
 use oxetcd_system::limits::{Budget, Resource};
@@ -147,13 +148,16 @@ impl ServerMetrics {
                 process::disk_space(&data_dir),
                 memory_limit::read(),
                 process::read_address_space(),
+                has_migration_copy(&data_dir),
             )
         });
-        let Ok(Ok((usage, space, memory, address_space))) =
+        let Ok(Ok((usage, space, memory, address_space, has_copy))) =
             tokio::time::timeout(SYSTEM_TIMEOUT, measured).await
         else {
             return;
         };
+
+        sample.set("oxetcd_migration_copy", has_copy.into());
         sample.set_fraction("process_cpu_seconds_total", usage.cpu.as_secs_f64());
         sample.set("process_resident_memory_bytes", usage.memory);
         sample.set("process_open_fds", usage.files);

@@ -267,7 +267,7 @@ async fn ask(api: &ApiState, member: Member) -> MemberReport {
 }
 
 /// Returns the time of a linearizable read, which waits for a response of a quorum.
-async fn measure_read(api: &ApiState) -> Option<f64> {
+pub(super) async fn measure_read(api: &ApiState) -> Option<f64> {
     let started = Instant::now();
     let limit = READ_TIMEOUT.max(2 * api.policy.metrics.election_timeout);
     let read = timeout(limit, api.service.barrier()).await;

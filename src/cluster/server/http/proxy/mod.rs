@@ -102,9 +102,11 @@ impl ProxyApi {
         let route = route::client(&path);
         let is_query = matches!(
             route,
-            Some(route::Route::Records(
-                RecordRoute::Query | RecordRoute::Progress
-            ))
+            Some(
+                route::Route::Records(
+                    RecordRoute::Query | RecordRoute::Progress | RecordRoute::Whole
+                ) | route::Route::Events
+            )
         );
         let is_own = matches!(route, Some(route::Route::Records(route)) if route.is_own())
             || route == Some(route::Route::History(HistoryRoute::HookKeys));

@@ -67,13 +67,13 @@ pub(super) fn listing(
 /// Returns the response to a write.
 pub(super) fn written(
     outcome: &Outcome,
-    form: nodes::ValueForm,
+    form: nodes::WriteForm,
     position: Position,
     clock: &Clock,
 ) -> Reply {
     let (created, document) = match outcome {
-        Outcome::Event(event) => (event.created(), nodes::event(event, form, clock)),
-        Outcome::Transaction(result) => (false, nodes::transaction(result, form, clock)),
+        Outcome::Event(event) => (event.created(), nodes::written(event, form, clock)),
+        Outcome::Transaction(result) => (false, nodes::transaction(result, form.values, clock)),
     };
     let status = if created {
         StatusCode::CREATED

@@ -6,6 +6,7 @@ use hyper::header::{HeaderValue, ORIGIN};
 
 use oxetcd_base::access::{Need, Principal};
 use oxetcd_fleet::hook_keys::HostRight;
+use oxetcd_fleet::report::restarts::ORDERS_HEADER;
 use oxetcd_fleet::report::{
     self, HEARTBEAT_HEADER, Heartbeat, ITEMS_BYTES_MAX, KNOWN, LIMIT_HEADER, RefusedHost, Report,
     Role, WANTED,
@@ -177,6 +178,14 @@ fn record_heartbeat<B>(
     if confirmed.is_ok() && request.method().is_safe() {
         api.witnesses
             .exchange(request.headers(), reply.headers_mut());
+    }
+
+    let orders = reports.list_orders();
+    if confirmed.is_ok()
+        && !orders.is_empty()
+        && let Ok(orders) = HeaderValue::try_from(report::to_json(&orders))
+    {
+        reply.headers_mut().insert(ORDERS_HEADER, orders);
     }
 
     let result = match confirmed {

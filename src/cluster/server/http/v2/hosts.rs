@@ -227,14 +227,19 @@ async fn add_client(api: &ApiState, name: &str, body: &[u8]) -> Result<Reply, Ho
 
 fn export_cas(api: &ApiState) -> Result<Reply, HostError> {
     Ok(reply::json_line(&Issued {
-        certificate: None,
         ca: api.service.export_cas()?,
+        ..Issued::default()
     }))
 }
 
 async fn list(api: &ApiState) -> Reply {
     // `host add` chooses its key by this list, and `doctor` needs it without a leader too.
     let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, api.service.try_barrier()).await;
+    reply::json_line(&list_known(api))
+}
+
+/// Lists the enrolled hosts as this member knows them.
+pub(in crate::http) fn list_known(api: &ApiState) -> HostList {
     let (hosts, now) = (api.service.hosts(), unix_time());
     let cas = api.service.cas().iter().map(P256Key::id).collect();
     let listed = hosts.iter().map(|(name, host)| ListedHost {
@@ -242,7 +247,7 @@ async fn list(api: &ApiState) -> Reply {
         last_used: api.service.find_last_use(host).and_then(to_timestamp),
         ..ListedHost::new(name, host, now)
     });
-    reply::json_line(&HostList {
+    HostList {
         hosts: listed.collect(),
         tokens: list_tokens(api, hosts.clone()),
         dropped_cas: hosts.cas.dropped.iter().map(ShortId::to_string).collect(),
@@ -252,7 +257,7 @@ async fn list(api: &ApiState) -> Reply {
             .iter()
             .map(ShortId::to_string)
             .collect(),
-    })
+    }
 }
 
 /// Lists the tokens that were used or revoked.

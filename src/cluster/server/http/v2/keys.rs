@@ -9,7 +9,7 @@ use hyper::body::Incoming;
 use oxetcd_base::access::{Author, Principal};
 use oxetcd_store::{Command, Path};
 
-use super::nodes::ValueForm;
+use super::nodes::{ValueForm, WriteForm};
 use super::params::{Operation, Rejection};
 use super::{idempotency, watching};
 use crate::http::auth::author;
@@ -37,8 +37,8 @@ pub(crate) async fn handle(
         };
     }
 
-    let operation = match parse(api, key, request).await {
-        Ok(operation) => operation,
+    let (operation, omits_nodes) = match parse(api, key, request).await {
+        Ok(parsed) => parsed,
         Err(rejection) => return reply::rejected(rejection, api.index()),
     };
 
@@ -76,7 +76,10 @@ pub(crate) async fn handle(
                     command,
                     scope,
                     key.as_deref(),
-                    form,
+                    WriteForm {
+                        values: form,
+                        omits_nodes,
+                    },
                     &author,
                 ))
                 .await
@@ -116,14 +119,16 @@ pub(crate) async fn handle(
     }
 }
 
+/// Returns the operation of a request, and whether it has `noValueOnSuccess`.
 async fn parse(
     api: &ApiState,
     key: &str,
     request: &mut Request<Incoming>,
-) -> Result<Operation, Rejection> {
+) -> Result<(Operation, bool), Rejection> {
     let path = Path::parse(key).map_err(|error| Rejection::Form(error.to_string()))?;
     let params = body::params(request, &api.policy.limits).await?;
-    params.into_operation(request.method(), path)
+    let omits_nodes = params.omits_nodes();
+    Ok((params.into_operation(request.method(), path)?, omits_nodes))
 }
 
 /// Commits a write or a transaction, and returns the response.
@@ -133,7 +138,7 @@ pub(super) async fn write(
     command: &Command,
     scope: Scope,
     idempotency_key: Option<&[u8]>,
-    form: ValueForm,
+    form: WriteForm,
     author: &(dyn Fn() -> Author + Sync),
 ) -> Reply {
     let started = Instant::now();

@@ -5,6 +5,7 @@ pub(super) mod alarms;
 pub(super) mod auth;
 pub mod auth_requests;
 pub(super) mod backup;
+pub(super) mod events;
 pub(super) mod fleet;
 pub(super) mod followers;
 pub(super) mod history;

@@ -58,6 +58,14 @@ impl ValueForm {
     }
 }
 
+/// The format options for the response to a write.
+#[derive(Clone, Copy)]
+pub(crate) struct WriteForm {
+    pub(crate) values: ValueForm,
+    /// Whether the request has `noValueOnSuccess`.
+    pub(crate) omits_nodes: bool,
+}
+
 #[derive(Clone)]
 enum Part {
     Text(Bytes),
@@ -119,13 +127,24 @@ pub(crate) fn event(event: &Event, form: ValueForm, clock: &Clock) -> Document {
     out
 }
 
+/// Encodes the response to a write. As in etcd 2.3, that to a removal has its nodes in any case.
+pub(crate) fn written(written: &Event, form: WriteForm, clock: &Clock) -> Document {
+    let is_removal = matches!(written.action, Action::Delete | Action::CompareAndDelete);
+    if !form.omits_nodes || is_removal {
+        return event(written, form.values, clock);
+    }
+
+    let text = format!(r#"{{"action":"{}"}}"#, action(written.action));
+    Document::shared(Bytes::from(text))
+}
+
 /// A cache of the most recently encoded event, so that all watchers of an event share one JSON body.
 #[derive(Default)]
 pub(crate) struct LastEvent(Mutex<Option<(Arc<Event>, WallTime, Bytes)>>);
 
 impl LastEvent {
     /// Returns an event's JSON, without a trailing newline. An event with a long value is not cached, but streamed to each
-    /// watcher separately. Neither is the exact form, which few watchers ask for.
+    /// watcher separately. The exact form is not cached either.
     pub(crate) fn document(&self, event: &Arc<Event>, form: ValueForm, clock: &Clock) -> Document {
         if form == ValueForm::Exact {
             return self::event(event, form, clock);

@@ -94,6 +94,7 @@ enum Field {
     PrevExist,
     Refresh,
     Hidden,
+    NoValueOnSuccess,
     Value,
     Ttl,
     PrevValue,
@@ -102,7 +103,7 @@ enum Field {
 }
 
 /// The parameter names, indexed by [`Field`]. The flags come first, in the order in which they are validated.
-const NAMES: [&str; 15] = [
+const NAMES: [&str; 16] = [
     "recursive",
     "sorted",
     "quorum",
@@ -113,6 +114,7 @@ const NAMES: [&str; 15] = [
     "prevExist",
     "refresh",
     "hidden",
+    "noValueOnSuccess",
     "value",
     "ttl",
     "prevValue",
@@ -177,6 +179,11 @@ impl Params {
     pub fn longest(&self) -> usize {
         let fields = self.fields.iter().flatten();
         fields.map(Bytes::len).max().unwrap_or(0)
+    }
+
+    /// Returns whether the response to a write of a value must leave out the nodes.
+    pub(crate) fn omits_nodes(&self) -> bool {
+        self.flag(Field::NoValueOnSuccess) == Ok(true)
     }
 
     /// Validates the parameters and converts them to an operation. Any method other than PUT, POST and DELETE is a read.
@@ -361,6 +368,7 @@ impl Params {
         self.flag(Field::Sorted)?;
         let quorum = self.flag(Field::Quorum)?;
         let consistent = self.flag(Field::Consistent)?;
+        self.flag(Field::NoValueOnSuccess)?;
 
         Ok(Flags {
             recursive,

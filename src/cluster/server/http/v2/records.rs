@@ -12,7 +12,9 @@ use serde::de::DeserializeOwned;
 use tracing::info;
 
 use oxetcd_base::access::{Need, Principal};
-use oxetcd_fleet::rollout::{Change, DrainCommand, Group, OperatorCommand, OwnName, Verdict};
+use oxetcd_fleet::rollout::{
+    Change, DrainCommand, Group, OperatorCommand, OwnName, ProgressQuery, Verdict,
+};
 
 use super::json;
 use super::params::{find_parameter, has_pair};
@@ -28,7 +30,7 @@ use crate::service::rollouts::records::RecordError;
 /// The size limit of a request, which may need no rights.
 const BODY_BYTES_MAX: usize = 64 << 10;
 
-/// The longest wait for a change of the drains, or for a turn.
+/// The longest wait for a change of the drains, for a turn, or for an outcome.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// An endpoint of the records.
@@ -40,9 +42,13 @@ pub(crate) enum RecordRoute<'a> {
     Query,
     /// The hooks and the outcome of a change.
     Progress,
+    /// Whether the last changes of a hook's keys are whole.
+    Whole,
     Pause,
     Unpause,
     Restart,
+    /// The restart of a hook that takes no turns.
+    PlainRestart,
     /// All that the host with this name holds up.
     ReleaseHost(&'a str),
     /// The waits of the host with this name.
@@ -89,9 +95,11 @@ impl<'a> RecordRoute<'a> {
             ["hosts", name, "drain"] => Self::Drain(name),
             ["rollouts", "query"] => Self::Query,
             ["rollouts", "progress"] => Self::Progress,
+            ["rollouts", "whole"] => Self::Whole,
             ["rollouts", "pause"] => Self::Pause,
             ["rollouts", "unpause"] => Self::Unpause,
             ["rollouts", "restart"] => Self::Restart,
+            ["rollouts", "plain-restart"] => Self::PlainRestart,
             ["hosts", name, "release"] => Self::ReleaseHost(name),
             ["hosts", name, "override"] => Self::Override(name),
             ["self"] => Self::Own,
@@ -124,9 +132,11 @@ impl<'a> RecordRoute<'a> {
             Self::List
             | Self::Query
             | Self::Progress
+            | Self::Whole
             | Self::Pause
             | Self::Unpause
             | Self::Restart
+            | Self::PlainRestart
             | Self::OwnStep
             | Self::OwnOrder
             | Self::OwnDrain => None,
@@ -143,9 +153,11 @@ impl<'a> RecordRoute<'a> {
             | Self::Override(_)
             | Self::Query
             | Self::Progress
+            | Self::Whole
             | Self::Pause
             | Self::Unpause
             | Self::Restart
+            | Self::PlainRestart
             | Self::OwnOrder
             | Self::OwnStep => (method == Method::POST, "POST, OPTIONS"),
             Self::Drain(_) => (
@@ -205,10 +217,18 @@ async fn respond(
             return Ok(reply::json_line(&overview));
         }
         RecordRoute::Progress => {
-            let progress = service
-                .read_progress(caller, reports, &parse(request).await?)
-                .await?;
+            let query: ProgressQuery = parse(request).await?;
+            if let (Some(id), Some(limit)) = (query.change, parse_wait(request.uri().query())?) {
+                service.await_outcome(caller, id, limit).await;
+            }
+            let progress = service.read_progress(caller, reports, &query).await?;
             return Ok(reply::json_line(&progress));
+        }
+        RecordRoute::Whole => {
+            let is_whole = service
+                .has_whole_change(caller, parse(request).await?)
+                .await?;
+            return Ok(reply::json_line(&is_whole));
         }
         RecordRoute::Pause | RecordRoute::Unpause => {
             service
@@ -216,6 +236,11 @@ async fn respond(
                 .await?
         }
         RecordRoute::Restart => service.restart(caller, parse(request).await?).await?,
+        RecordRoute::PlainRestart => {
+            let query = parse(request).await?;
+            let results = service.restart_plainly(caller, reports, query).await?;
+            return Ok(reply::json_line(&results));
+        }
         RecordRoute::ReleaseHost(host) => {
             let released = service.release_host(host).await?;
             if released {
@@ -293,6 +318,16 @@ async fn respond(
         }
     };
     Ok(reply::json_line(&response))
+}
+
+/// Returns the time for which a request wants to wait for the outcome of a change.
+fn parse_wait(query: Option<&str>) -> Result<Option<Duration>, Failure> {
+    let Some(text) = query.and_then(|query| find_parameter(query, "waitMs")) else {
+        return Ok(None);
+    };
+    let invalid = |_| Failure::Invalid("waitMs must be a number of milliseconds".to_owned());
+    let limit = Duration::from_millis(text.parse().map_err(invalid)?);
+    Ok(Some(limit.min(WAIT_MAX)))
 }
 
 /// Returns whether a request for the name also asks for the address, for which a worker may need DNS.

@@ -16,7 +16,7 @@ use oxetcd_store::{Command, Content, Path, Transaction, transaction};
 
 use super::idempotency;
 use super::keys;
-use super::nodes::ValueForm;
+use super::nodes::{ValueForm, WriteForm};
 use super::params::{Rejection, TTL_MAX};
 use crate::http::auth::author;
 use crate::http::http1::body;
@@ -109,7 +109,10 @@ pub(crate) async fn handle(
     let command = Command::Transaction(transaction);
     let (headers, extensions) = (request.headers(), request.extensions());
     let author = || author::describe(api, source, &caller, headers, extensions);
-    let form = ValueForm::from_request(request);
+    let form = WriteForm {
+        values: ValueForm::from_request(request),
+        omits_nodes: false,
+    };
     keys::write(
         api,
         &caller,

@@ -10,6 +10,7 @@ use oxetcd_lifecycle::membership::enrolment::Issued;
 use oxetcd_system::net::managed::read_public_key;
 
 use super::hosts::HostError;
+use crate::service::v3::list_client_urls;
 use crate::service::{Service, unix_time};
 
 /// The longest TTL that a client certificate can be given, in seconds (100 years).
@@ -72,11 +73,23 @@ impl Service {
         };
         self.change_hosts(&change).await?;
 
+        let store = self.applied().store.clone();
+        let mut members = Vec::from_iter(store.members());
+        members.sort_by_key(|member| member.name.clone());
+
         Ok(Issued {
             certificate: public_key
                 .map(|key| tls.issue(name, &key, expiry))
                 .transpose()?,
             ca: tls.export_cas()?,
+            endpoints: members
+                .iter()
+                .map(|member| member.client_url.clone())
+                .collect(),
+            v3_endpoints: members
+                .iter()
+                .flat_map(|member| list_client_urls(&store, member.id, None))
+                .collect(),
         })
     }
 

@@ -118,6 +118,7 @@ impl Service {
             let turns = Queue::new(state, &list_announced);
             Ok(ChangeQueue {
                 ahead: fleet.list_open_changes(store, &turns, &query),
+                unrecorded_write: fleet.find_unrecorded_write(store, &turns, &query),
                 earlier_jobs,
                 last_change: Some(store.last_key_change_id()),
                 is_exclusive: true,

@@ -10,6 +10,7 @@
 //! - `bystanders`: rollout requests from enrolled clients, whose hooks take no turns.
 //! - `drains`: the requests that begin and end drains.
 //! - `followers`: waiting until hooks have applied a change to a service's announcement.
+//! - `plain_restarts`: the restart of a hook that takes no turns.
 //! - `reboot_lock`: listing and removal of the reboot lock's holders.
 //! - `eviction`: cleanup after a host is forgotten or revoked.
 
@@ -20,6 +21,7 @@ mod eviction;
 mod followers;
 pub(super) mod observations;
 pub(super) mod order;
+mod plain_restarts;
 mod reboot_lock;
 pub(super) mod record_error;
 pub(crate) mod records;

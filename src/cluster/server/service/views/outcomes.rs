@@ -1,6 +1,9 @@
 //! Reports the rollout progress and outcome of key changes, filtered by the caller's permissions.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use tokio::time::timeout;
 
 use oxetcd_base::access::Principal;
 use oxetcd_base::access::ranges::Permission;
@@ -10,12 +13,13 @@ use oxetcd_fleet::hook_keys::to_hook_name;
 use oxetcd_fleet::release::{describe_old_host, is_too_old};
 use oxetcd_fleet::report::Leftover;
 use oxetcd_fleet::rollout::history::{ChangeHistory, KeyChange};
-use oxetcd_fleet::rollout::state::FleetState;
+use oxetcd_fleet::rollout::state::{ChangeRecord, FleetState};
 use oxetcd_fleet::rollout::{
-    ChangeOutcome, ChangeProgress, Group, HookResult, HookStage, KeyScope, Overview, ProgressQuery,
-    UndoLeftover,
+    ChangeOutcome, ChangeProgress, Group, HookResult, HookStage, KeyScope, ListedHalt, Overview,
+    ProgressQuery, Suspect, UndoLeftover, WholeChangeQuery,
 };
 use oxetcd_lifecycle::membership::reports::Reports;
+use oxetcd_replication::consensus::Refused;
 use oxetcd_rollout::coordinator::{FleetHooks, ProgressRequest, list_halt_suspects};
 use oxetcd_rollout::verdict::list_exceptions;
 use oxetcd_store::Store;
@@ -37,6 +41,26 @@ struct Survey<'a> {
 }
 
 impl Service {
+    /// Waits up to `limit` until the change `id` has its final outcome. Returns at once if the
+    /// caller may not read that change.
+    pub(crate) async fn await_outcome(&self, caller: &Principal, id: u64, limit: Duration) {
+        let store = self.applied().store.clone();
+        if find_readable_change(&store, caller, id).is_err() {
+            return;
+        }
+        drop(store);
+
+        let is_open = || {
+            let applied = self.applied();
+            let state = applied.store.records().state();
+            let record = state.changes.get(&id);
+            record.map_or(id > state.last_change, ChangeRecord::is_in_progress)
+        };
+        let mut records = self.handle.watch_records();
+        let ending = async { while is_open() && records.changed().await.is_ok() {} };
+        let _ = timeout(limit, ending).await;
+    }
+
     /// Returns the outcome and per-hook progress of `query.change`. If the query names no change, returns the progress of the
     /// hooks that watch `query.prefixes`. The read is linearizable.
     pub(crate) async fn read_progress(
@@ -69,7 +93,10 @@ impl Service {
             },
         };
         let mut progress = match query.change {
-            Some(id) => survey.follow_change(&find_readable_change(&store, caller, id)?),
+            Some(id) => match survey.find_displaced_change(id) {
+                Some(change) => survey.follow_change(&change),
+                None => survey.follow_change(&find_readable_change(&store, caller, id)?),
+            },
             None => survey.follow_prefixes(),
         };
         name_old_hosts(&mut progress, reports);
@@ -91,6 +118,35 @@ impl Service {
         Ok(progress)
     }
 
+    /// Returns whether a whole change has written a key of `query` that the caller may read.
+    pub(crate) async fn has_whole_change(
+        &self,
+        caller: &Principal,
+        query: WholeChangeQuery,
+    ) -> Result<bool, RecordError> {
+        let WholeChangeQuery {
+            mut scope,
+            after,
+            until,
+        } = query;
+        let mut store = self.applied().store.clone();
+        if store.position_in(scope.api) < until {
+            store = self.read_latest().await?;
+        }
+
+        let api = scope.api;
+        scope
+            .keys
+            .retain(|key| may_follow(&store, caller, api, key));
+        if scope.keys.is_empty() {
+            return Ok(false);
+        }
+
+        // A record can have megabytes, so decode it on another thread.
+        let found = self.search(move |store| Ok(store.has_whole_change(&scope, after)));
+        Ok(found.await.map_err(|_| Refused::Stopping)?)
+    }
+
     /// Annotates `overview` with the waits for other hooks, and each active halt with the changes
     /// that may have caused it.
     pub(crate) fn add_causes(&self, reports: &Reports, overview: &mut Overview) {
@@ -110,15 +166,62 @@ impl Service {
         for rollout in &mut overview.rollouts {
             if let Some(halt) = &mut rollout.halt {
                 halt.suspects = list_halt_suspects(fleet, &store, &rollout.group);
-                halt.is_undo_futile = halt
-                    .find_latest_suspect()
-                    .is_some_and(|id| store.is_undo_futile(id));
+                halt.first_failed = find_first_failed(&store, halt);
+                halt.is_undo_futile = halt.first_failed.is_some()
+                    || halt
+                        .find_latest_suspect()
+                        .is_some_and(|id| store.is_undo_futile(id));
             }
         }
     }
 }
 
+/// Returns the oldest of the failed changes that the latest suspect of a halt has overwritten, directly or through
+/// others. An undo of that suspect would restore values that have already failed.
+fn find_first_failed(store: &Store, halt: &ListedHalt) -> Option<u64> {
+    let latest = halt.find_latest_suspect()?;
+    let mut first = store.find_change(latest)?;
+
+    let suspects = BTreeSet::from_iter(halt.suspects.iter().flatten());
+    for suspect in suspects.into_iter().rev() {
+        if let Suspect::Change { id } = suspect
+            && *id < first.id
+            && let Some(earlier) = store.find_change(*id)
+            && earlier.keys.keys().any(|key| first.keys.contains_key(key))
+        {
+            // The values of a change that has not failed may be good.
+            let record = store.records().state().changes.get(id);
+            if !record.is_some_and(|record| matches!(record.outcome, ChangeOutcome::Failed { .. }))
+            {
+                break;
+            }
+            first = earlier;
+        }
+    }
+    (first.id != latest).then_some(first.id)
+}
+
 impl Survey<'_> {
+    /// Returns change `id` without its keys, if the history has dropped it while the leader still has its record.
+    /// One of its hooks must watch the queried prefixes, which the caller may read.
+    fn find_displaced_change(&self, id: u64) -> Option<KeyChange> {
+        let record = self.state.changes.get(&id)?;
+        if self.store.find_change(id).is_some() {
+            return None;
+        }
+
+        let is_selected = record.list_hooks().any(|(group, host)| {
+            self.request
+                .selects(&self.request.fleet.find(group, host).scope())
+        });
+        is_selected.then(|| KeyChange {
+            id,
+            api: self.request.query.api,
+            since: record.since,
+            ..KeyChange::default()
+        })
+    }
+
     fn follow_change(&self, change: &KeyChange) -> ChangeProgress {
         let mut progress = self.request.follow_change(change);
 

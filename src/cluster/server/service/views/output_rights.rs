@@ -80,10 +80,13 @@ pub(super) fn to_group(name: &str, api: Api, keys: &[String]) -> Group {
     Group::new(api, keys.first().map_or("", String::as_str), name)
 }
 
-/// Masks the secrets of the site of `group`. A host knows only those of the service itself.
+/// Masks the secrets of the site of `group`, or else the secret values among its keys. A host knows only
+/// the secrets in the hook's own files.
 pub(super) fn mask_secrets(store: &Store, group: &Group, output: &str) -> String {
     match group.to_site() {
         Some(site) => store.collect_site_secrets(site).mask(output),
-        None => output.to_owned(),
+        None => store
+            .collect_marked_values(group.api, &group.key)
+            .mask(output),
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 
 use oxetcd_base::access::{Principal, site_layout as layout};
+use oxetcd_fleet::compiled_hook::text_has_announcer;
 use oxetcd_fleet::history::HistoryEntry;
 use oxetcd_fleet::report::table::HeardReport;
 use oxetcd_fleet::report::{Item, Level, NOT_RUNNING};
@@ -26,10 +27,10 @@ use oxetcd_lifecycle::membership::reports::Reports;
 use oxetcd_rollout::coordinator::{FleetHooks, HookReports};
 use oxetcd_store::Store;
 
+use super::event_hooks;
 use super::outcomes::find_exceptions;
 use super::output::to_text;
 use super::output_rights::{OutputReader, OutputSource, to_group};
-use crate::compiled_hook::has_unit;
 use crate::service::keys::history::HistoryFailure;
 use crate::service::rollouts::observations::{
     list_spellings, observe_hooks, rank, to_primary, to_state,
@@ -112,6 +113,19 @@ impl Service {
                     view.findings
                         .extend(survey.explain_failed_addition(name, &view));
                 }
+            }
+
+            if site.is_none() {
+                let reader = OutputReader {
+                    caller: &caller,
+                    has_asked: asks_for_output,
+                };
+                let reports = survey.heard.values();
+                view.findings.extend(event_hooks::list_findings(
+                    &store, reader, hides_v2, reports,
+                ));
+                view.findings
+                    .sort_by_key(|finding| std::cmp::Reverse(finding.level));
             }
             Ok(view)
         })
@@ -257,7 +271,7 @@ impl Survey<'_> {
 
             for (service, placed) in &placement.services {
                 let hook = self.store.find_site_value(&layout::hook_key(site, service));
-                let is_announced = hook.is_some_and(|hook| has_unit(&hook.to_text()));
+                let is_announced = hook.is_some_and(|hook| text_has_announcer(&hook.to_text()));
                 let prefix = layout::instances_prefix(site, service);
 
                 let named = assignments.targets.iter().filter(|(name, target)| {
@@ -418,6 +432,7 @@ impl Survey<'_> {
         let result = known.rate_present(since);
         let mut hook = HookState {
             stage: result.stage,
+            phase: known.find_phase(&result, since),
             reason: result.reason,
             applied: known.applied_index(),
             altered_at: known

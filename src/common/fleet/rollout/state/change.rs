@@ -40,6 +40,9 @@ pub struct ChangeRecord {
     pub lacks_reports: bool,
     pub replacement: Option<Replacement>,
     pub outcome: ChangeOutcome,
+    /// The revision of the records at which the outcome became final. A stored record may lack it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ended_at: Option<u64>,
     /// The hooks that had not applied the change when its outcome became final.
     pub exceptions: Vec<HookResult>,
 }

@@ -7,18 +7,12 @@ use oxetcd_fleet::rollout::history::{ChangeHistory, KeyChange};
 use oxetcd_fleet::rollout::state::{ChangeRecord, FleetState, Participant, Replacement};
 
 use super::hooks::FleetHooks;
+use super::retention::{WRITES_MAX, drop_old_records};
 use super::sources::may_lack_loads;
 use super::trials;
 use super::unreported::covers_unreported;
 use crate::coordinator::observations::Observations;
 use crate::coordinator::pauses;
-
-/// The maximum number of `apply` and `undo` operations whose rollout outcomes are kept.
-const APPLIES_MAX: usize = 256;
-
-/// The maximum number of ordinary writes whose rollout outcomes are kept. The limit is separate
-/// from `APPLIES_MAX`, so that a burst of writes cannot evict the outcomes of `apply` and `undo`.
-const WRITES_MAX: usize = 64;
 
 /// The time span, in seconds, that the coordinator looks back when it reads the change history for
 /// the first time. The outcome of older changes is not tracked.
@@ -177,22 +171,4 @@ fn note_replacement(state: &mut FleetState, earlier: &KeyChange, later: &KeyChan
         since: record.replacement.map_or(later.since, |first| first.since),
         is_reversal,
     });
-}
-
-/// Evicts change records until at most `WRITES_MAX` remain for ordinary writes, and `APPLIES_MAX`
-/// for applies and undos. Finished changes are evicted first, starting with the oldest.
-fn drop_old_records(state: &mut FleetState) {
-    for (is_write, limit) in [(true, WRITES_MAX), (false, APPLIES_MAX)] {
-        let mut records: Vec<(bool, u64)> = state
-            .changes
-            .iter()
-            .filter(|(_, record)| record.is_write == is_write)
-            .map(|(&id, record)| (record.is_in_progress(), id))
-            .collect();
-        records.sort_unstable();
-
-        for (_, id) in records.iter().rev().skip(limit) {
-            state.changes.remove(id);
-        }
-    }
 }

@@ -2,6 +2,7 @@
 //! automatically.
 //!
 //! - `intake` reads new changes from the history, and records which hooks watch their keys.
+//! - `retention` limits the number of records.
 //! - `sources` handles changes that modify hook definitions.
 //! - `sites` handles the services that a site gives to hosts, or takes from them.
 //! - `departure` decides when a host may retire a service of a site.
@@ -17,16 +18,19 @@
 //! - `verdict` decides the outcome.
 //! - `open` lists the changes that a guarded change must wait for.
 //! - `progress` answers the queries of waiting clients.
+//! - `effects` adds to those answers what each host has done.
 //! - `order` decides which hooks of a change wait for each other.
 
 mod baseline;
 mod departure;
+mod effects;
 mod hooks;
 mod intake;
 mod open;
 mod order;
 mod progress;
 mod results;
+mod retention;
 mod sites;
 mod sole_backend;
 mod sources;
@@ -87,6 +91,7 @@ pub(super) fn observe(
             };
             if let Some(verdict) = judge.decide(timers) {
                 change.outcome = verdict.outcome;
+                change.ended_at = Some(before.next_revision());
                 change.exceptions = verdict.exceptions;
                 change.awaiting_first.clear();
                 change.exposed.clear();

@@ -1,18 +1,19 @@
 //! Lists the open changes that share a hook with a planned change. If the planned change began
 //! before they end, a failure would have several suspects, and none would be undone.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use oxetcd_fleet::hook_source::SOURCE_NAME;
 use oxetcd_fleet::rollout::history::{ChangeHistory, KeyChange};
 use oxetcd_fleet::rollout::state::{ChangeRecord, Participant};
 use oxetcd_fleet::rollout::{
     ChangeOutcome, ChangeQueueQuery, Group, HookResult, HookStage, KeyScope, ListedBlocker,
-    OpenChange, OpenState,
+    OpenChange, OpenState, UnrecordedWrite,
 };
 
 use super::hooks::FleetHooks;
 use crate::coordinator::Queue;
+use crate::coordinator::history::has_unrecorded_change;
 
 /// The hooks that a planned change affects.
 struct AffectedHooks<'a> {
@@ -76,6 +77,47 @@ impl<'a> FleetHooks<'a> {
 
         open.sort_by_key(|change| change.id);
         open
+    }
+
+    /// Returns the write of an untracked key that the hooks of `query` are still applying, unless
+    /// that needs an operator. Such a write would be a second suspect too.
+    pub fn find_unrecorded_write(
+        self,
+        history: &dyn ChangeHistory,
+        turns: &Queue<'_>,
+        query: &ChangeQueueQuery,
+    ) -> Option<UnrecordedWrite> {
+        let affected = self.find_affected(query);
+        let mut searches = BTreeMap::new();
+        let mut pending = Vec::new();
+        let mut lowest = u64::MAX;
+
+        for hook in self
+            .list()
+            .filter(|hook| affected.groups.contains(hook.group))
+        {
+            let applied = hook.applied_index();
+            let search = searches.entry((hook.scope(), applied));
+            let lacks_write = *search.or_insert_with_key(|(scope, _)| {
+                history.has_untracked_change(scope, applied)
+                    && has_unrecorded_change(self.state, history, scope, applied, u64::MAX)
+            });
+
+            let result = hook.rate(applied);
+            if lacks_write && result.stage.is_pending() && !hook.is_unheard() {
+                lowest = lowest.min(applied);
+                pending.push(result);
+            }
+        }
+
+        let state = self.rate_open(turns, &ChangeRecord::default(), &pending);
+        if pending.is_empty() || !matches!(state, OpenState::Running | OpenState::Waiting) {
+            return None;
+        }
+        Some(UnrecordedWrite {
+            applied: lowest,
+            is_running: state == OpenState::Running,
+        })
     }
 
     fn find_affected(self, query: &ChangeQueueQuery) -> AffectedHooks<'a> {

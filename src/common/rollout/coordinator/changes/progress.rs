@@ -8,6 +8,7 @@ use oxetcd_fleet::rollout::{
     ChangeOutcome, ChangeProgress, HookResult, HookStage, KeyScope, ProgressQuery,
 };
 
+use super::effects::add_effects;
 use super::hooks::FleetHooks;
 
 /// A client's query, with the state of the fleet.
@@ -31,6 +32,7 @@ impl ProgressRequest<'_> {
         if let Some(record) = self.fleet.state.changes.get(&change.id) {
             progress = self.fleet.report_change(record);
             hide_redundant_loads(&mut progress.hooks);
+            add_effects(self.fleet, self.history, change, &mut progress);
 
             // If this change has removed a hook, still count that hook's keys as watched. Otherwise
             // the change would be reported as writing keys that no hook watches.
@@ -138,9 +140,15 @@ impl ProgressRequest<'_> {
             .hooks
             .extend(self.fleet.rate_unreported(*api, prefixes));
 
-        let is_unwatched =
-            |prefix: &&String| !scopes.iter().any(|scope| scope.overlaps(*api, prefix));
-        progress.unwatched = prefixes.iter().filter(is_unwatched).cloned().collect();
+        for prefix in prefixes {
+            let is_watched = scopes.iter().any(|scope| scope.watches(*api, prefix))
+                || self.fleet.has_unreported_reader(*api, prefix);
+            if !scopes.iter().any(|scope| scope.overlaps(*api, prefix)) {
+                progress.unwatched.push(prefix.clone());
+            } else if !is_watched {
+                progress.watched_below.push(prefix.clone());
+            }
+        }
 
         let recorded = self
             .fleet

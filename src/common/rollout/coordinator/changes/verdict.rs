@@ -268,6 +268,14 @@ impl<'a> Judge<'a> {
 
         let objection = if self.change.was_restored {
             Some("the cluster was restored while it was in progress")
+        } else if self
+            .evidence
+            .observed
+            .history
+            .find_change(self.id)
+            .is_none()
+        {
+            Some("later changes have displaced it from the history")
         } else if self.change.replacement.is_some() {
             Some("a later change has replaced some of its values")
         } else if is_sole_suspect {

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use oxetcd_fleet::rollout::EarlierHealth;
+use oxetcd_fleet::rollout::{EarlierHealth, View};
 
 use super::{HostFacts, ServiceProbe, Settings};
 
@@ -15,11 +15,24 @@ pub(super) struct FirstRun {
     /// that it may be running.
     health: Option<EarlierHealth>,
     probed_at: Option<Instant>,
+    /// The digest of the keys that last succeeded on all hosts of the rollout.
+    pub(super) proven: Option<String>,
 }
 
 impl FirstRun {
-    /// Returns whether the first run disrupts nothing, so that it normally needs no turn.
-    pub(super) fn is_service_down(&self) -> bool {
+    /// Returns whether the first run with the keys `view` needs no turn, because it disrupts nothing.
+    pub(super) fn skips_turn(&self, view: &View, settings: &Settings) -> bool {
+        // A new host of a working hook cannot spread a mistake, but the hosts of a new hook can.
+        let is_proven = self.proven.as_ref().is_some_and(|state| {
+            view.has_values_of(&View {
+                state: state.clone(),
+                ..View::default()
+            })
+        });
+        self.is_service_down() && (is_proven || !settings.guards_first_run)
+    }
+
+    fn is_service_down(&self) -> bool {
         self.health.is_none()
     }
 

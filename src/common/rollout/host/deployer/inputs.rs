@@ -1,6 +1,6 @@
 //! The facts from which a [`Deployer`](super::Deployer) decides.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use oxetcd_fleet::rollout::{FailureCause, UntriedSteps};
 
@@ -25,6 +25,15 @@ pub struct Settings {
     /// Whether even a first run needs a turn, because the hook has run with another key, is
     /// starting on all hosts together, or has a `prepare`.
     pub needs_first_turn: bool,
+    /// Whether a first run is a change like any other: it takes a turn until its keys have passed on all
+    /// hosts, and its rollback removes the new files. A site decides that by its units instead.
+    pub guards_first_run: bool,
+    /// Whether the hook rolls back without writing `on-failure: rollback`.
+    pub has_implied_rollback: bool,
+    /// Whether the hook has `reload` or `restart`.
+    pub names_units: bool,
+    /// Whether the hook has `restart`, and systemd can show a late crash of those units.
+    pub watches_restarts: bool,
 }
 
 /// The state of the host. The caller gathers it anew for each decision.
@@ -122,6 +131,10 @@ pub struct Findings {
     /// Whether the command has succeeded, even if a later part of the turn has failed.
     pub is_after_command: bool,
     pub durations: Option<Durations>,
+    /// The time at which the hold began, if it has.
+    pub holding_since: Option<Instant>,
+    /// Whether a unit in `reload` or `restart` has not survived the failure.
+    pub has_lost_unit: bool,
     /// The path whose loss has ended a change.
     pub lost_contact: Option<ContactPath>,
     /// Whether that path was open right after the command of a rollback.
@@ -161,9 +174,13 @@ impl Fault {
 }
 
 impl Settings {
-    /// Returns whether the hook has `verify`, `on-failure: rollback` or `rollout`.
+    /// Returns whether the hook has `verify`, rolls back or takes turns.
     pub(super) fn is_guarded(&self) -> bool {
         self.definition.has_verify || self.definition.rolls_back || self.has_rollout()
+    }
+
+    pub(super) fn has_written_rollback(&self) -> bool {
+        self.definition.rolls_back && !self.has_implied_rollback
     }
 
     pub(super) fn has_rollout(&self) -> bool {

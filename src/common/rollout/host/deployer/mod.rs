@@ -6,6 +6,7 @@
 //! - `order` makes a change wait for the hooks in `after`.
 //! - `trial` orders the steps of a change or a rollback.
 //! - `baseline` records the state of the services before a change.
+//! - `refresh` puts changed expiring keys in force without a turn.
 //! - `repair` restores files without a turn.
 //! - `drift` keeps drift from restarting a service's only healthy instance.
 //! - `first_run` decides whether a new hook has a service to protect.
@@ -21,6 +22,7 @@ mod edited_verify;
 mod first_run;
 mod inputs;
 mod order;
+mod refresh;
 mod repair;
 mod reports;
 mod succession;
@@ -44,6 +46,7 @@ use self::first_run::FirstRun;
 pub use self::inputs::{Comparison, Fault, FaultKind, HostFacts, ServiceProbe, Settings, Update};
 use self::order::OrderGate;
 pub use self::order::{OrderError, QueryNeed};
+use self::refresh::Refresh;
 use self::repair::Repair;
 pub use self::reports::end_attempt;
 pub use self::succession::{Stop, Succession};
@@ -111,12 +114,15 @@ pub struct Deployer {
     order: OrderGate,
     first_run: FirstRun,
     edited_verify: Option<EditedVerify>,
+    refresh: Refresh,
     repair: Repair,
     cutoff: Option<Cutoff>,
     /// The check of contact for a change from before this start, until the next trial begins.
     interrupted_check: Option<ContactCheck>,
     drift: DriftRepair,
     history: TrialHistory,
+    /// The ID of the restart that a hook without turns was ordered to do.
+    ordered_restart: Option<String>,
 }
 
 impl Deployer {
@@ -138,11 +144,13 @@ impl Deployer {
             is_file_outdated: false,
             order: OrderGate::default(),
             first_run: FirstRun::default(),
+            refresh: Refresh::default(),
             repair: Repair::new(facts),
             cutoff: None,
             interrupted_check: None,
             drift: DriftRepair::default(),
             history: TrialHistory::default(),
+            ordered_restart: None,
         }
     }
 
@@ -183,6 +191,7 @@ impl Deployer {
         self.is_held = true;
         self.rendering = None;
         self.repair.is_unchecked = true;
+        self.observe_expiring(None);
         self.machine.hold();
     }
 
@@ -211,8 +220,14 @@ impl Deployer {
             return task;
         }
 
-        // Test an edited `verify` before reporting the host as up to date.
+        // Take turns with the machine, or frequent expiring keys would keep a change from being applied.
         let mut wake = None;
+        let is_refresh_due = self.is_refresh_due(facts, now, &mut wake);
+        if is_refresh_due && !self.refresh.has_just_run {
+            return self.begin_refresh();
+        }
+
+        // Test an edited `verify` before reporting the host as up to date.
         if self.is_verify_due(now, &mut wake) {
             if facts.stop == Some(Stop::Interrupt) {
                 return Task::Exit;
@@ -224,7 +239,14 @@ impl Deployer {
                 .note_sources(&self.settings.definition, &self.sources);
         }
 
-        self.follow_machine(facts, now, wake)
+        let task = self.follow_machine(facts, now, wake);
+        if matches!(task, Task::Wait(_) | Task::Run(_)) {
+            self.refresh.has_just_run = false;
+        }
+        if is_refresh_due && matches!(task, Task::Wait(_)) && self.machine.is_between_changes() {
+            return self.begin_refresh();
+        }
+        task
     }
 
     /// Records the result of [`Task::Save`].
@@ -244,6 +266,15 @@ impl Deployer {
         self.machine.responded(response, now);
         self.drift.forget_result();
         self.follow_restart(owed.as_ref());
+
+        let proven = self
+            .machine
+            .queue_status()
+            .and_then(|status| status.proven.clone());
+        if self.machine.has_never_passed() && proven.is_some() && proven != self.first_run.proven {
+            self.first_run.proven = proven;
+            self.update_target();
+        }
     }
 
     /// Records that the cluster was reached, but has refused a request.
@@ -271,6 +302,21 @@ impl Deployer {
     /// Handles an operator's request to retry now.
     pub fn retry(&mut self) {
         self.machine.retry();
+        self.refresh.retry_now();
+    }
+
+    /// Makes a hook without turns run its command again, even if it is waiting for a retry.
+    pub fn order_restart(&mut self, id: String) {
+        self.ordered_restart = Some(id);
+        if !self.machine.is_current() {
+            self.machine.retry();
+        }
+        self.update_target();
+    }
+
+    /// Forgets the ordered restart once it has been tried. A failure is then handled like that of a change.
+    pub fn end_ordered_restart(&mut self) {
+        self.ordered_restart = None;
     }
 
     /// Records the result of [`Task::ProbeService`].
@@ -352,7 +398,10 @@ impl Deployer {
 
     /// Returns the ID of the `etcdctl restart` for which the command has yet to pass.
     fn find_owed_restart(&self) -> Option<String> {
-        let requested = &self.machine.queue_status()?.restart;
+        let requested = match self.machine.queue_status() {
+            Some(queue_status) => &queue_status.restart,
+            None => &self.ordered_restart,
+        };
         if *requested == self.evidence.restarted {
             return None;
         }
@@ -372,12 +421,21 @@ impl Deployer {
         };
 
         let owes_command = self.repair.owes_command || self.find_owed_restart().is_some();
+        let is_guarded_first_run =
+            self.settings.guards_first_run && self.machine.has_never_passed();
+        let may_remove = is_guarded_first_run || self.first_run.is_service_live();
+
+        // Report no newer index as applied while its expiring keys are not in force.
+        let mut view = view.clone();
+        if self.refresh.is_owed() && files.is_current {
+            view.index = self.machine.find_target_index().unwrap_or(view.index);
+        }
+
         self.machine.observe(Target {
-            view: view.clone(),
             is_current: files.is_current && !owes_command,
-            is_new: files.is_new && self.first_run.is_service_down(),
-            can_roll_back: files.can_roll_back
-                || files.can_remove && self.first_run.is_service_live(),
+            is_new: files.is_new && self.first_run.skips_turn(&view, &self.settings),
+            can_roll_back: files.can_roll_back || files.can_remove && may_remove,
+            view,
         });
     }
 }

@@ -181,7 +181,7 @@ impl Deployer {
     /// Returns the reason why the hook is waiting for another hook, if it is.
     pub fn find_awaited_hook(&self) -> Option<&OrderWait> {
         let clearance = &self.order.clearance;
-        if self.machine.is_current() {
+        if self.machine.is_current() && !self.refresh.is_owed() {
             let removal_wait = clearance.removal_wait.as_ref();
             removal_wait.or(clearance.mistake.as_ref())
         } else if self.machine.can_defer() {

@@ -47,6 +47,11 @@ impl Repair {
         }
     }
 
+    /// Schedules a return to the last good files without a turn.
+    pub(super) fn recreate_files(&mut self) {
+        self.phase = Some(RepairPhase::Starting(TrialKind::Recreate));
+    }
+
     pub(super) fn awaits_probe(&self) -> bool {
         self.phase == Some(RepairPhase::Probing)
     }
@@ -103,7 +108,9 @@ impl Deployer {
     }
 
     pub(super) fn find_repair(&mut self, facts: &HostFacts) -> Option<Task> {
-        if self.repair.phase.is_none() && self.repair.is_unchecked && !facts.lacks_claims {
+        // Leave the files to a refresh that is owed, because the last good ones have older expiring keys.
+        let may_search = !facts.lacks_claims && !self.refresh.is_owed();
+        if self.repair.phase.is_none() && self.repair.is_unchecked && may_search {
             self.repair.phase = Some(self.find_damage(facts)?);
             self.repair.is_unchecked = false;
         }

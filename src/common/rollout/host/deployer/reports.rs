@@ -32,7 +32,7 @@ impl Deployer {
 
         match (self.machine.status(), self.find_verify_failure()) {
             (Status::UpToDate, Some(reason)) => Status::Failed(reason.clone()),
-            (status, _) => status,
+            (status, _) => self.refresh.to_status(status),
         }
     }
 
@@ -69,13 +69,32 @@ impl Deployer {
                 failure.first_index = failure.first_index.min(earlier.first_index);
             }
             progress.failure = Some(failure);
+        } else if let Some(reason) = self.refresh.find_failure() {
+            self.show_failed_refresh(reason, progress);
         } else if self.machine.status() == Status::UpToDate
+            && !self.refresh.is_owed()
             && let Some((view, _)) = &self.rendering
         {
             progress.applied = view.index;
             progress.failure = None;
         }
         self.show_order(progress);
+    }
+
+    fn show_failed_refresh(&self, reason: &str, progress: &mut HookProgress) {
+        // The cluster takes the failures of a hook with turns from its steps, and a refresh has none.
+        if self.settings.has_rollout() {
+            progress.inability = Some(reason.to_owned());
+        } else if let Some((view, _)) = &self.rendering {
+            let earlier = progress.failure.as_ref();
+            progress.failure = Some(HookFailure {
+                first_index: earlier.map_or(view.index, |earlier| earlier.first_index),
+                index: view.index,
+                reason: reason.to_owned(),
+                is_rolling_back: false,
+                seen: None,
+            });
+        }
     }
 
     /// Adds what the machine does not know to one of its requests.

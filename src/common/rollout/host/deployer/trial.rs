@@ -32,6 +32,8 @@ pub enum TrialKind {
     Change,
     /// Tests edited checks against the files in place. A change becomes this if it needs no command.
     Checks,
+    /// Puts the present expiring keys into the files that last passed, without a turn.
+    Refresh,
     /// Returns to the last good files after a failed change.
     Rollback,
     /// Restores lost files and runs the command, without a turn.
@@ -125,6 +127,8 @@ pub struct Terms {
     pub lost_contact: Option<ContactPath>,
     /// The time for which `verify` must keep passing.
     pub hold: Duration,
+    /// Whether the interrupted attempts at this change have used up the time limit of `verify`.
+    pub is_overdue: bool,
 }
 
 /// The reason why a host that was granted a turn may no longer disrupt its services.
@@ -151,12 +155,24 @@ pub(super) struct TrialHistory {
     has_tried_proven: bool,
     /// The last keys whose turn has lost contact with the cluster without being blamed.
     pub(super) excused: Option<View>,
+    pub(super) interruptions: Option<Interruptions>,
+}
+
+/// The attempts at one change that newer keys have ended early.
+#[derive(Debug)]
+pub(super) struct Interruptions {
+    pub(super) view: View,
+    /// The time since which every attempt has ended before `verify` had passed.
+    pub(super) failing_since: Option<Instant>,
+    /// The time at which the first hold began.
+    pub(super) holding_since: Option<Instant>,
+    pub(super) ended_at: Instant,
 }
 
 impl TrialKind {
     /// Returns whether the trial uses the last good files, and the settings of a rollback.
     pub fn is_return(self) -> bool {
-        !matches!(self, Self::Change | Self::Checks)
+        !matches!(self, Self::Change | Self::Checks | Self::Refresh)
     }
 
     fn list_steps(self) -> &'static [Step] {
@@ -180,6 +196,14 @@ impl TrialKind {
                 Step::Withdraw,
                 Step::Activate,
                 Step::Replace,
+                Step::Commit,
+            ],
+            Self::Refresh => &[
+                Step::Stage,
+                Step::Check,
+                Step::Withdraw,
+                Step::Replace,
+                Step::Activate,
                 Step::Commit,
             ],
             Self::Rollback | Self::Recreate => &[
@@ -283,6 +307,11 @@ impl Deployer {
         facts: &HostFacts,
         now: Instant,
     ) -> Option<TrialOutcome> {
+        if trial.kind == TrialKind::Refresh {
+            self.finish_refresh(result, facts, now);
+            return None;
+        }
+
         if result.is_ok() {
             self.note_success(trial, facts);
         } else if trial.running == Some(Step::Activate)
@@ -300,6 +329,7 @@ impl Deployer {
                 if outcome.is_failure() && self.had_failing_files(trial) {
                     self.machine.forgo_rollback();
                 }
+                self.plan_next_attempt(trial, &result, facts, now);
                 self.machine.applied(outcome.clone(), now);
                 if matches!(outcome, TrialOutcome::Postponed(_))
                     && trial.running == Some(Step::Withdraw)
@@ -323,9 +353,44 @@ impl Deployer {
                 self.repair.is_unchecked = true;
                 self.judge_cutoff(trial);
             }
-            TrialKind::Recreate | TrialKind::Restart => {}
+            TrialKind::Refresh | TrialKind::Recreate | TrialKind::Restart => {}
         }
         None
+    }
+
+    /// Decides what follows if the change `trial` has ended with `result`.
+    fn plan_next_attempt(
+        &mut self,
+        trial: &Trial,
+        result: &Result<(), Fault>,
+        facts: &HostFacts,
+        now: Instant,
+    ) {
+        match result.as_ref().map_err(|fault| fault.kind) {
+            Err(FaultKind::Superseded) => self.note_interruption(trial, now),
+            Err(FaultKind::Cancelled) => {}
+            Ok(()) | Err(_) => self.history.interruptions = None,
+        }
+
+        // Try again after a rollback only if that costs no working service. With turns, the cluster decides
+        // about a service that has worked.
+        let is_first_run = self.settings.guards_first_run && facts.has_never_passed;
+        let retries = if self.settings.has_rollout() {
+            is_first_run && !self.first_run.is_service_live()
+        } else if trial.findings.has_lost_unit {
+            false
+        } else {
+            let has_survived = self.settings.names_units || !trial.findings.is_after_command;
+            is_first_run && self.removes_files()
+                || self.settings.has_implied_rollback && has_survived
+        };
+        self.machine.retry_rolled_back(retries && result.is_err());
+    }
+
+    /// Returns whether a rollback removes all files of the hook.
+    fn removes_files(&self) -> bool {
+        let rendering = self.rendering.as_ref();
+        rendering.is_some_and(|(_, files)| files.can_remove)
     }
 
     pub(super) fn begin_trial(&mut self, kind: TrialKind) -> Task {
@@ -345,7 +410,13 @@ impl Deployer {
             ..Terms::default()
         };
 
-        if kind == TrialKind::Rollback && self.machine.is_interrupted() {
+        if kind == TrialKind::Refresh {
+            terms = Terms {
+                can_be_superseded: true,
+                hold: self.settings.healthy_for.unwrap_or_default(),
+                ..Terms::default()
+            };
+        } else if kind == TrialKind::Rollback && self.machine.is_interrupted() {
             // Nothing has failed, and the newer keys must wait. So return to the very files that last passed.
             terms.skips_verify = self.find_verify_failure().is_some();
             terms.can_be_superseded = false;
@@ -374,7 +445,11 @@ impl Deployer {
     /// Returns whether a rollback restores files with which the health check has never passed, such as
     /// the defaults of a package.
     fn was_never_healthy(&self, facts: &HostFacts) -> bool {
-        facts.has_found_no_health && !facts.has_services && !self.first_run.is_service_live()
+        let removes_new_files =
+            self.settings.guards_first_run && facts.has_never_passed && self.removes_files();
+        (facts.has_found_no_health || removes_new_files)
+            && !facts.has_services
+            && !self.first_run.is_service_live()
     }
 
     fn needs_step(&self, step: Step, trial: &Trial, facts: &HostFacts) -> bool {
@@ -417,6 +492,7 @@ impl Deployer {
         match step {
             Step::NoteServices => self.note_baseline(trial, facts),
             Step::ProbeBefore => self.note_earlier_health(trial),
+            Step::Stage | Step::Check if trial.kind == TrialKind::Refresh => {}
             Step::Stage => self.plan_change(trial, facts),
             Step::Check if found.has_checked_all => {
                 self.evidence.note_checks(&self.settings.definition)
@@ -470,13 +546,16 @@ impl Deployer {
         }
 
         trial.terms.can_be_superseded &= self.can_leave_change(facts);
-        trial.terms.is_forced =
-            self.settings.is_guarded() || found.untried == UntriedSteps::Command;
+        trial.terms.is_forced = self.settings.is_guarded()
+            || found.untried == UntriedSteps::Command
+            || trial.terms.restart.is_some();
         // Skip a command that ran before the hook was interrupted. Otherwise a command that reboots
         // the host would run again after the reboot.
         trial.terms.is_resumed = found.was_interrupted;
 
-        let can_relapse = self.settings.definition.has_verify || facts.has_services;
+        let can_relapse = self.settings.definition.has_verify
+            || self.settings.watches_restarts
+            || facts.has_services;
         let has_unproven_files = self
             .machine
             .queue_status()
@@ -492,6 +571,7 @@ impl Deployer {
             None if can_relapse && (is_first_host || trial.terms.granted.is_repair) => DEFAULT_HOLD,
             None => Duration::ZERO,
         };
+        self.continue_interrupted(trial);
     }
 
     fn note_success(&mut self, trial: &Trial, facts: &HostFacts) {

@@ -163,6 +163,8 @@ pub struct Machine {
     /// cluster. Reporting it ends the host's turn, so the report is needed even if the keys have
     /// changed since.
     passed: Option<View>,
+    /// Whether the host tries the last failed change again by itself, even after its rollback.
+    retries_rolled_back: bool,
     /// Whether the operator has asked to retry a failed change.
     is_retry_ordered: bool,
     deferral: Option<Deferral>,
@@ -241,21 +243,25 @@ const UNKNOWN_KEYS: &str = "unknown";
 impl Machine {
     /// Creates the state machine, resuming from the progress that the hook last saved to disk.
     pub(crate) fn new(options: Options, saved: Progress) -> Self {
-        // A hook that has gained `rollout` may have saved a change without a digest of its keys,
-        // and the cluster would refuse every step about that change.
+        // Only a hook that takes turns has a digest of its keys, without which the cluster would refuse
+        // every step about a change. `observe` supplies the digest for a change that was rolled back.
         let mut progress = saved.clone();
-        if options.at_once.is_some() {
-            match &mut progress {
-                Progress::Undone { view, .. } if view.state.is_empty() => {
+        match &mut progress {
+            Progress::Undone { view, phase, .. } => {
+                if options.at_once.is_some() && view.state.is_empty() && *phase != Phase::RolledBack
+                {
                     progress = Progress::Settled;
                 }
-                Progress::Changing(attempt) | Progress::Failed { attempt, .. } => {
-                    if attempt.view.state.is_empty() {
-                        UNKNOWN_KEYS.clone_into(&mut attempt.view.state);
-                    }
-                }
-                Progress::Settled | Progress::Undone { .. } => {}
             }
+            Progress::Changing(attempt) | Progress::Failed { attempt, .. } => {
+                let state = &mut attempt.view.state;
+                if options.at_once.is_some() && state.is_empty() {
+                    UNKNOWN_KEYS.clone_into(state);
+                } else if options.at_once.is_none() && state == UNKNOWN_KEYS {
+                    state.clear();
+                }
+            }
+            Progress::Settled => {}
         }
 
         Self {
@@ -271,6 +277,7 @@ impl Machine {
     /// Do not call this while an action is running. `target` also describes the hook's current
     /// files, and would be stale if the action changed them.
     pub(crate) fn observe(&mut self, target: Target) {
+        self.carry_over_rollback(&target.view);
         if (self.target.as_ref()).is_some_and(|old| !old.view.is_like(&target.view)) {
             self.cancel();
             self.applying = RetryTimer::default();
@@ -295,6 +302,27 @@ impl Machine {
         }
 
         self.target = Some(target);
+    }
+
+    /// Makes a rollback from before the hook gained or lost its turns refer to `present`, if that has the
+    /// same files. The host would otherwise try the failed change again.
+    fn carry_over_rollback(&mut self, present: &View) {
+        let Progress::Undone {
+            view, is_reported, ..
+        } = &mut self.progress
+        else {
+            return;
+        };
+        if view.state.is_empty() == present.state.is_empty() {
+            return;
+        }
+
+        if view.content == present.content {
+            view.clone_from(present);
+            *is_reported = false;
+        } else {
+            self.progress = Progress::Settled;
+        }
     }
 
     /// Stops applying keys. Called when the hook finds itself connected to a new cluster that lacks
@@ -342,6 +370,19 @@ impl Machine {
         // Allow another attempt at a change that was rolled back. A hook with `rollout` ignores
         // this flag, because the cluster decides whether that hook retries.
         self.is_retry_ordered = true;
+    }
+
+    /// Ends the delay before the next attempt to recover from a failed change.
+    pub(crate) fn hasten_recovery(&mut self) {
+        if self.is_broken() {
+            self.applying.at = None;
+            self.rolling_back.at = None;
+        }
+    }
+
+    /// Sets whether the host tries a change that it has rolled back again, with growing delays.
+    pub(crate) fn retry_rolled_back(&mut self, retries: bool) {
+        self.retries_rolled_back = retries;
     }
 
     /// Schedules a completed rollback to run again. Call this if another program has changed the
@@ -501,7 +542,8 @@ impl Machine {
             return self.send(step, now, wake);
         }
 
-        if self.has_rolled_back(&target.view) && !self.is_retry_ordered {
+        let may_retry = self.is_retry_ordered || self.retries_rolled_back;
+        if self.has_rolled_back(&target.view) && !may_retry {
             return None;
         }
         self.begin();
@@ -695,7 +737,7 @@ impl Machine {
 
             // Keep the retry backoff for a hook that has never succeeded on this host. Its failure
             // does not always halt the rollout, so it could otherwise retry in a tight loop.
-            self.applying = if self.may_retry_first_apply() {
+            self.applying = if self.may_retry_first_apply() || self.retries_rolled_back {
                 RetryTimer {
                     at: Some(now + self.retry_delay()),
                     ..self.applying

@@ -159,7 +159,9 @@ impl Machine {
                 reason,
                 is_reported: false,
                 ..
-            } => failure(view, *phase, reason, false),
+            } if self.target.is_some() || !view.state.is_empty() => {
+                failure(view, *phase, reason, false)
+            }
             Progress::Changing(_) | Progress::Undone { .. } => return None,
         };
 
@@ -193,13 +195,15 @@ impl Machine {
             Condition::Working
         };
 
+        let retries_rolled_back = self.retries_rolled_back && self.has_rolled_back(&target.view);
         RolloutStep::Ask {
             view: target.view.clone(),
             condition,
-            is_retry: unfinished.is_some_and(|attempt| {
-                (!attempt.can_roll_back || has_no_way_back)
-                    && attempt.view.has_values_of(&target.view)
-            }),
+            is_retry: retries_rolled_back
+                || unfinished.is_some_and(|attempt| {
+                    (!attempt.can_roll_back || has_no_way_back)
+                        && attempt.view.has_values_of(&target.view)
+                }),
             is_overdue: matches!(self.obstacle,
                 Some((Obstacle::Precedence { .. }, since)) if now >= since + PRECEDENCE_MAX),
         }

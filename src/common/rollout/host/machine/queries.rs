@@ -16,6 +16,20 @@ impl Machine {
         has_files && self.progress.unfinished().is_none()
     }
 
+    /// Returns whether no change is in progress, and none has failed without a rollback.
+    pub(crate) fn is_between_changes(&self) -> bool {
+        self.progress.unfinished().is_none()
+    }
+
+    pub(crate) fn has_never_passed(&self) -> bool {
+        self.facts.has_never_passed
+    }
+
+    /// Returns the index of the keys that the host should apply, if it knows any.
+    pub(crate) fn find_target_index(&self) -> Option<u64> {
+        Some(self.target.as_ref()?.view.index)
+    }
+
     /// Returns whether a wakeup at `time` would do nothing but report again that the host is up to
     /// date.
     pub fn is_only_resend_due_at(&self, time: Instant) -> bool {

@@ -7,8 +7,8 @@ use oxetcd_fleet::rollout::{ListedHalt, ListedHost, Phase};
 pub struct KeysVersion {
     /// An index from which on the keys had these values.
     pub index: u64,
-    /// The digests of the values, as hooks without and with copies compute them.
-    pub digests: [String; 2],
+    /// The digests of the values, in each form in which hooks compute them.
+    pub digests: Vec<String>,
 }
 
 /// A host's answer to a probe. Only its first answer counts, so that later changes do not prolong the wait.

@@ -38,6 +38,8 @@ pub struct Connector {
     /// None until it is first needed: most clients do not use TLS.
     current: Arc<RwLock<Option<Connecting>>>,
     reloads: watch::Sender<u64>,
+    /// Whether it offers HTTP/2, and nothing else.
+    offers_http2: bool,
     #[doc(hidden)]
     pub failures: TlsFailures,
     /// Whether it uses TLS also for an `http` URL.
@@ -253,7 +255,7 @@ impl Connector {
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        let connector = match self.current() {
+        let mut connector = match self.current() {
             // In a resumed session a server can only close the connection. A full handshake tells both sides why.
             Some(current) if self.has_expired() => {
                 let mut config = ClientConfig::clone(current.connector.config());
@@ -263,6 +265,12 @@ impl Connector {
             Some(current) => current.connector,
             None => self.load().map_err(io::Error::other)?,
         };
+        if self.offers_http2 {
+            let mut config = ClientConfig::clone(connector.config());
+            config.alpn_protocols = vec![b"h2".to_vec()];
+            connector = TlsConnector::from(Arc::new(config));
+        }
+
         let name = certificate::server_name(host)?;
         with_timeout(connector.connect(name, stream)).await
     }
@@ -288,28 +296,12 @@ impl Connector {
         self.expiry().is_some_and(|expiry| expiry.has_passed())
     }
 
-    /// Offers HTTP/2 and nothing else, until a reload.
-    ///
-    /// # Errors
-    ///
-    /// The error of the first file that cannot be used.
-    #[doc(hidden)]
-    pub fn offer_h2(&self) -> Result<(), Error> {
-        self.adjust(|config| config.alpn_protocols = vec![b"h2".to_vec()])
-    }
-
-    /// Returns an independent copy that does not offer HTTP/2.
-    #[doc(hidden)]
-    pub fn without_h2(&self) -> Self {
-        let copy = Self {
-            current: Arc::new(RwLock::new(self.current())),
+    /// Returns a clone that offers HTTP/2, and nothing else.
+    pub(in crate::net) fn for_http2(&self) -> Self {
+        Self {
+            offers_http2: true,
             ..self.clone()
-        };
-        if copy.current().is_some() {
-            // It reads no file then, and cannot fail.
-            let _ = copy.adjust(|config| config.alpn_protocols.clear());
         }
-        copy
     }
 
     /// Accepts the certificate of any server, until a reload.

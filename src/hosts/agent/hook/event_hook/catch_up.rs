@@ -17,6 +17,7 @@ use super::ledger::Ledger;
 use super::listing;
 use super::queue::Item;
 use super::relist::Listing;
+use super::values;
 use crate::hook::keys::read_error::ReadError;
 use crate::hook::keys::watch::{self, Update};
 
@@ -168,6 +169,7 @@ pub(super) async fn audit(
     let known = ledger.known();
     let handled = ledger.handled();
     let mut pending: Vec<String> = listing.missing(known).cloned().collect();
+    pending.retain(|key| !ledger.has_failed(key));
     if pending.is_empty() || !is_same_store(client, ledger, &listing) {
         return Ok(listing);
     }
@@ -250,7 +252,7 @@ async fn read_history(
     let from = |since| watch::to_v2(subject, Some(since));
 
     let reading = async {
-        let mut watch = Watch::start(Arc::clone(client), from(since));
+        let mut watch = Watch::start_exact(Arc::clone(client), from(since));
         let mut events = Vec::new();
         let mut next = since;
         let mut current = None;
@@ -267,7 +269,7 @@ async fn read_history(
                     }
                     WatchEvent::Change(change) => {
                         let index = change.event.node.modified_index;
-                        events.extend((index <= until).then(|| Item::new(index, change)));
+                        events.extend((index <= until).then(|| Item::new(index, values::decode(change))));
                         Some(index)
                     }
                     WatchEvent::Progress { index } => Some(index),

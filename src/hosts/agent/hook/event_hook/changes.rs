@@ -9,10 +9,12 @@ use oxetcd_base::proto::{self, EventType, KeyValue};
 use oxetcd_client::Event;
 use oxetcd_client::watch::Change;
 use oxetcd_template::watched::subject::Subject;
+use oxetcd_template::watched::tree::has_ambiguous_value;
 use oxetcd_template::watched::v3::{Warnings, has_nul, is_within, to_index, to_text};
 
 use super::queue::Item;
 use super::relist::to_node;
+use super::values;
 use crate::hook::keys::watch::Changes;
 
 /// The changes from one watch response, with warnings about skipped keys. After this batch, all
@@ -35,10 +37,20 @@ impl Batch {
             Changes::V3(events) => return from_events(&events, subject, omits_nul),
         };
 
+        // Only etcd and the members of earlier releases send U+FFFD as text.
+        let mut warnings = Warnings::default();
+        if has_ambiguous_value(&change.event) {
+            warnings.add(format!(
+                "the value of {} has U+FFFD, which this server also sends for bytes that are not UTF-8",
+                change.event.node.key
+            ));
+        }
+
         let index = change.event.node.modified_index;
         Self {
-            items: vec![Item::new(index, change)],
+            items: vec![Item::new(index, values::decode(change))],
             index,
+            warnings,
             ..Self::default()
         }
     }

@@ -8,6 +8,8 @@
 //!   its number within the revision, called its *place*.
 //! - The last handled version of each existing key. After a gap in the event history, comparing
 //!   these versions with the current keys reveals the missed changes and removals.
+//! - The keys whose last change has failed. Their version matches no value, so that the same
+//!   comparison finds them again, also after a restart.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,6 +28,9 @@ use super::queue::{Item, to_range_below};
 /// The last handled version of each existing key.
 pub(crate) type KnownKeys = BTreeMap<String, Version>;
 
+/// The digest that marks a key whose last change has failed.
+const FAILED_DIGEST: u64 = 0;
+
 /// A version of a key, identified by its modification index and value digest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Version {
@@ -43,6 +48,18 @@ impl Version {
             index: node.modified_index,
             digest: (!node.dir).then(|| XxHash3_64::oneshot(value.as_bytes())),
         }
+    }
+
+    /// Returns the version of a key whose change at `index` has failed, even if that was a removal.
+    pub(super) fn of_failure(index: u64) -> Self {
+        Self {
+            index,
+            digest: Some(FAILED_DIGEST),
+        }
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        self.digest == Some(FAILED_DIGEST)
     }
 
     /// Returns whether the key was last seen in a store that has since been replaced.
@@ -217,6 +234,16 @@ impl Ledger {
         &self.known
     }
 
+    /// Returns whether the last change of `key` has failed, and has no retries left.
+    pub(super) fn has_failed(&self, key: &str) -> bool {
+        self.known.get(key).is_some_and(Version::has_failed)
+    }
+
+    /// Returns whether a change at `position` was handled out of order.
+    pub(super) fn is_above(&self, position: u64) -> bool {
+        self.above.contains(&position)
+    }
+
     /// Returns the highest v2 index or v3 revision seen so far, including pending and skipped
     /// changes.
     pub(crate) fn taken(&self) -> u64 {
@@ -283,7 +310,11 @@ impl Ledger {
     /// exist.
     pub(crate) fn complete(&mut self, position: u64, update: &KeyUpdate) {
         self.apply(update);
+        self.release(position);
+    }
 
+    /// Marks a pending change as handled, without any effect on the record of which keys exist.
+    pub(super) fn release(&mut self, position: u64) {
         match self.open.get_mut(&position) {
             Some(pending) if *pending > 1 => *pending -= 1,
             _ => {

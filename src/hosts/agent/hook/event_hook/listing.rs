@@ -1,11 +1,6 @@
 //! Reads the watched keys of an event hook into a [`Listing`].
 
-use std::collections::HashMap;
 use std::sync::Arc;
-
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-use serde_json::Value;
 
 use oxetcd_base::api::Api;
 use oxetcd_client::watch::Change;
@@ -15,7 +10,7 @@ use oxetcd_template::watched::v3;
 
 use super::ledger::KnownKeys;
 use super::relist::{Listing, Selection};
-use crate::hook::keys::listing::{Found, Values, read_node, read_tree};
+use crate::hook::keys::listing::{Found, read_node, read_tree};
 use crate::hook::keys::read_error::ReadError;
 
 /// Lists the watched keys. In v2, waits a few seconds for a lagging member to reach index
@@ -30,9 +25,9 @@ pub(super) async fn read(
     at_least: u64,
 ) -> Result<Listing, ReadError> {
     if subject.api == Api::V2 {
-        let (Found { index, node, .. }, coverage) =
-            read_tree(client, subject, at_least, Values::Lossy).await?;
+        let (Found { index, node, exact }, coverage) = read_tree(client, subject, at_least).await?;
         let mut listing = Listing::new(index, node, subject.recursive);
+        listing.add_values(exact);
         listing.coverage = coverage;
         return Ok(listing);
     }
@@ -52,29 +47,10 @@ pub async fn list_changes(
     subject: &Subject,
     at_least: u64,
 ) -> Result<(u64, Vec<Arc<Change>>), Error> {
-    let Found { index, node, exact } = read_node(client, subject, at_least, Values::Exact).await?;
-    let listing = Listing::new(index, node, subject.recursive);
+    let Found { index, node, exact } = read_node(client, subject, at_least).await?;
+    let mut listing = Listing::new(index, node, subject.recursive);
+    listing.add_values(exact);
+
     let items = listing.changes(&KnownKeys::default(), Selection::Changed);
-
-    let exact = HashMap::<_, _>::from_iter(exact);
-    let changes = items
-        .into_iter()
-        .map(|item| match exact.get(&item.change.event.node.key) {
-            Some(value) => Arc::new(with_exact_value(&item.change, value)),
-            None => item.change,
-        });
-    Ok((listing.index, changes.collect()))
-}
-
-/// Returns `change` with `valueBase64` in its JSON, as a member sends a value that is not UTF-8.
-fn with_exact_value(change: &Change, value: &[u8]) -> Change {
-    let mut json: Value = serde_json::from_slice(&change.json).unwrap_or_default();
-    if let Some(node) = json["node"].as_object_mut() {
-        node.remove("value");
-        node.insert("valueBase64".to_owned(), STANDARD.encode(value).into());
-    }
-    Change {
-        event: change.event.clone(),
-        json: json.to_string().into(),
-    }
+    Ok((index, items.into_iter().map(|item| item.change).collect()))
 }

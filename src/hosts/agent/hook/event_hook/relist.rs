@@ -18,12 +18,13 @@ use serde_json::{Value, json};
 use oxetcd_base::api::Api;
 use oxetcd_base::proto::KeyValue;
 use oxetcd_client::watch::Change;
-use oxetcd_client::{Event, Node};
+use oxetcd_client::{Event, ExactValues, Node};
 use oxetcd_template::watched::coverage::Coverage;
 use oxetcd_template::watched::v3::{Range, Warnings, has_nul, to_index, to_text};
 
 use super::ledger::{KeyUpdate, KnownKeys, Version};
 use super::queue::Item;
+use super::values;
 use crate::hook::record::origin::RESTORED_INDEX_MIN;
 
 /// A snapshot of the watched keys.
@@ -48,19 +49,23 @@ struct Listed {
     node: Node,
     has_children: bool,
     /// The JSON form of a v3 key, including the fields that `node` lacks, such as version and lease.
+    /// A v2 key has one only if `node` lacks bytes of its value.
     json: Option<Value>,
 }
 
 impl Listed {
     fn version(&self) -> Version {
         match &self.json {
-            Some(json) => Version::of_v3(&self.node, json),
-            None => Version::of(&self.node),
+            Some(json) if self.node.value.is_none() => Version::of_v3(&self.node, json),
+            Some(_) | None => Version::of(&self.node),
         }
     }
 
     /// Returns whether the node still matches `known`, the version that the hook last handled.
     fn is_handled(&self, known: Version) -> bool {
+        if known.has_failed() {
+            return false;
+        }
         if self.node.dir {
             // Use `<=`, because `known.index` can be greater than the directory's `modified_index`.
             // That happens if the hook first learned of the directory when a key in it was removed.
@@ -108,6 +113,16 @@ impl Listing {
             }
         }
         listing
+    }
+
+    /// Supplies the values that a v2 read has returned in Base64.
+    pub(super) fn add_values(&mut self, exact: ExactValues) {
+        for (key, value) in exact {
+            if let Some(listed) = self.nodes.get_mut(&key) {
+                let json = listed.json.insert(to_json(&listed.node));
+                values::set_value(&mut listed.node, json, &value);
+            }
+        }
     }
 
     /// Builds a listing from a v3 range read. The result has no directories.
@@ -244,6 +259,11 @@ impl Listing {
                 return known.is_some_and(|known| known.index <= handled);
             }
 
+            // A later change of a failed key comes from the watch, but a refresh of its TTL does not.
+            if known.is_some_and(Version::has_failed) {
+                return node.modified_index <= handled || node.ttl.is_some();
+            }
+
             // Compare value digests instead of indices, because a TTL refresh raises the index but
             // produces no watch event.
             let differs =
@@ -271,6 +291,23 @@ impl Listing {
         items
     }
 
+    /// Returns whether a key was written or removed since the hook has last got a change of it.
+    pub(super) fn differs_from(&self, known: &KnownKeys) -> bool {
+        let is_written = |listed: &Listed| {
+            let node = &listed.node;
+            let is_known = |version: &Version| {
+                version.index == node.modified_index
+                    || node.ttl.is_some() && version.digest == listed.version().digest
+            };
+            !node.dir
+                && !self.exempt.contains(&node.key)
+                && !known.get(&node.key).is_some_and(is_known)
+        };
+
+        let mut removed = self.missing(known).filter(|key| !known[*key].has_failed());
+        removed.next().is_some() || self.nodes.values().any(is_written)
+    }
+
     fn digest(&self, node: &Node) -> Option<u64> {
         self.nodes.get(&node.key)?.version().digest
     }
@@ -287,7 +324,10 @@ impl Listing {
         let mut existing: Vec<&Node> = self
             .nodes
             .values()
-            .filter(|listed| !listed.has_children && !self.exempt.contains(&listed.node.key))
+            .filter(|listed| !self.exempt.contains(&listed.node.key))
+            .filter(|listed| {
+                !listed.has_children || known.get(&listed.node.key).is_some_and(Version::has_failed)
+            })
             .filter(|listed| match selection {
                 Selection::Changed => !known
                     .get(&listed.node.key)

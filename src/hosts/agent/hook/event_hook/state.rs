@@ -202,7 +202,7 @@ pub(crate) fn format_change(position: u64, update: &KeyUpdate, ledger: &Ledger) 
     let handled = ledger.handled();
     let line = Line {
         handled: Some(handled),
-        above: ledger.above().filter(|above| *above == position).collect(),
+        above: list_if_above(position, ledger),
         key,
         at,
         gone,
@@ -214,6 +214,20 @@ pub(crate) fn format_change(position: u64, update: &KeyUpdate, ledger: &Ledger) 
         push_digest(&mut text, *version);
     }
     text
+}
+
+/// Formats the state file line for a change that debouncing has replaced with a handled one.
+pub(super) fn format_replaced(position: u64, ledger: &Ledger) -> String {
+    let line = Line {
+        handled: Some(ledger.handled()),
+        above: list_if_above(position, ledger),
+        ..Line::default()
+    };
+    format_line(&line)
+}
+
+fn list_if_above(position: u64, ledger: &Ledger) -> Vec<u64> {
+    Vec::from_iter(ledger.is_above(position).then_some(position))
 }
 
 /// Formats the state file line that marks one v3 event as handled. `position` is the event's

@@ -1,12 +1,13 @@
 //! Produces hints for a hook that finds no keys. It looks for the keys in the other keyspace (v2 or
 //! v3), and with their leading slash added or removed. It also finds keys below a key that is watched
-//! without `recursive`.
+//! without `recursive`, and v3 keys of which the watched key is only a prefix.
 
 use std::time::Duration;
 
 use tokio::time::timeout;
 
 use oxetcd_base::api::Api;
+use oxetcd_base::util::user_file::excerpt;
 use oxetcd_client::error_code::NOT_FOUND;
 use oxetcd_client::{Client, Error, Get, Node};
 use oxetcd_template::watched::subject::Subject;
@@ -60,7 +61,37 @@ pub(crate) async fn find(client: &Client, subject: &Subject) -> Result<Option<St
             )));
         }
     }
-    Ok(None)
+    find_by_prefix(client, subject).await
+}
+
+/// Returns a warning if the v3 key of `subject` seems to be meant as a prefix, as in etcd's `get --prefix`.
+async fn find_by_prefix(client: &Client, subject: &Subject) -> Result<Option<String>, ReadError> {
+    let key = &subject.key;
+    let is_unfinished = key.ends_with(|last: char| !last.is_alphanumeric());
+    if subject.api != Api::V3 || !is_unfinished && !subject.recursive {
+        return Ok(None);
+    }
+
+    let reading = async { Ok(v3::find_longer_key(client, subject).await?) };
+    let Some(longer) = ask(client, reading).await?.flatten() else {
+        return Ok(None);
+    };
+    // `/services/web2/h1` belongs to another directory than `/services/web`, which may well be empty.
+    let is_in_other_directory = longer
+        .get(key.len()..)
+        .is_some_and(|rest| rest.contains('/'));
+    if !is_unfinished && is_in_other_directory {
+        return Ok(None);
+    }
+
+    let remedy = match key.rsplit_once('/') {
+        Some((parent, _)) => format!("watch \"{parent}/\" with `recursive: true`"),
+        None => String::from("keep them below a common path, and watch that"),
+    };
+    Ok(Some(format!(
+        "{key:?} is a path and not a prefix, so keys such as {:?} are not watched; if they are meant, {remedy}",
+        excerpt(&longer)
+    )))
 }
 
 /// Returns a warning if `subject` is not recursive, but has keys below it. `remedy` is the setting or
@@ -117,10 +148,10 @@ async fn read_node(client: &Client, key: &str) -> Result<Option<Node>, ReadError
 }
 
 /// Waits for `reading` for up to `TIMEOUT`. Returns `None` if the server refuses it.
-async fn ask(
+async fn ask<T>(
     client: &Client,
-    reading: impl Future<Output = Result<bool, ReadError>>,
-) -> Result<Option<bool>, ReadError> {
+    reading: impl Future<Output = Result<T, ReadError>>,
+) -> Result<Option<T>, ReadError> {
     match timeout(TIMEOUT, reading).await {
         Ok(Err(error)) if error.is_unavailable() => Err(error),
         Ok(found) => Ok(found.ok()),

@@ -61,6 +61,11 @@ pub(crate) struct FeedState {
     /// A counter that tells hooks to render again. It increases when a watch event or a full read
     /// may have changed the keys.
     pub(crate) version: u64,
+    /// A counter that increases only when a permanent key is written or removed. If only `version`
+    /// has increased, then at most expiring keys, which have a TTL or a lease, have changed.
+    pub(crate) permanent_version: u64,
+    /// A counter that increases when an expiring key appears, disappears or gets another value.
+    pub(crate) expiring_version: u64,
     /// The store index up to which the changes of the watched keys have been received.
     pub(crate) index: u64,
     /// The index of the last watch event that was skipped because a full read already included it.
@@ -452,6 +457,8 @@ impl Follower {
         self.state.send_modify(|state| {
             *state = FeedState {
                 version: state.version + u64::from(has_changed),
+                permanent_version: replica.permanent_version,
+                expiring_version: replica.expiring_version,
                 index: replica.index(),
                 overtaken: state.overtaken,
                 start: self.start,

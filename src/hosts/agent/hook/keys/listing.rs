@@ -20,16 +20,8 @@ pub(crate) struct Found {
     pub(crate) index: u64,
     /// The key's node, if it exists.
     pub(crate) node: Option<Node>,
-    /// The values that `node` lacks, after a read with [`Values::Exact`].
+    /// The values that `node` lacks, because they are not UTF-8 or contain U+FFFD.
     pub(crate) exact: ExactValues,
-}
-
-/// The form in which to read v2 values that are not UTF-8.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Values {
-    /// As in events, with U+FFFD.
-    Lossy,
-    Exact,
 }
 
 /// Reads a v2 subtree. Returns the store's index, the root node, and how much of the subtree the user may read.
@@ -41,14 +33,13 @@ pub(crate) async fn read_tree(
     client: &Client,
     subject: &Subject,
     at_least: u64,
-    values: Values,
 ) -> Result<(Found, Coverage), Error> {
     let may_read_all =
         async || Ok::<_, Error>(!subject.recursive || client.may_read_below(&subject.key).await?);
 
     // Check permissions both before and after the read, because they may change during it.
     let was_permitted = may_read_all().await?;
-    let found = read_node(client, subject, at_least, values).await?;
+    let found = read_node(client, subject, at_least).await?;
     let is_file = found.node.as_ref().is_some_and(|node| !node.dir);
     let is_complete = is_file || (was_permitted && may_read_all().await?);
     let coverage = if is_complete {
@@ -69,20 +60,19 @@ pub(crate) async fn read_node(
     client: &Client,
     subject: &Subject,
     at_least: u64,
-    values: Values,
 ) -> Result<Found, Error> {
-    let mut found = read_once(client, subject, values).await?;
+    let mut found = read_once(client, subject).await?;
     for _ in 1..READS_MAX {
         if found.index >= at_least {
             break;
         }
         tokio::time::sleep(RETRY_AFTER).await;
-        found = read_once(client, subject, values).await?;
+        found = read_once(client, subject).await?;
     }
     Ok(found)
 }
 
-async fn read_once(client: &Client, subject: &Subject, values: Values) -> Result<Found, Error> {
+async fn read_once(client: &Client, subject: &Subject) -> Result<Found, Error> {
     // Use a quorum read only with oxetcd. The caller needs the store's index, but etcd 0.4 responds
     // to a quorum read with the key's index.
     let quorum = client.send(&Request::page("/version")).await?.is_oxetcd;
@@ -92,7 +82,7 @@ async fn read_once(client: &Client, subject: &Subject, values: Values) -> Result
         ..Get::default()
     };
 
-    let request = if values == Values::Exact && quorum {
+    let request = if quorum {
         get.request_exactly(&subject.key)
     } else {
         get.request(&subject.key)

@@ -6,6 +6,7 @@
 //! - The keys are in the other keyspace (v2 or v3).
 //! - The keys' names have a leading slash and the watched key does not, or vice versa.
 //! - The keys are below the watched key, and the hook is not recursive.
+//! - The keys only begin with the watched key, which is a path and not a prefix.
 //! - The watched key is a mistake, such as a pattern.
 
 use std::rc::Rc;

@@ -43,7 +43,7 @@ impl ReadError {
                 let is_word = key.chars().all(is_plain) && !key.starts_with('-');
                 let word = if is_word { key.as_str() } else { "KEY" };
                 format!(
-                    "{error} for the {kind} {key:?}; grant it with `etcdctl role grant ROLE --key {word}{flag} --read`"
+                    "{error} for the {kind} {key:?}; grant it with `etcdctl v3 role grant-permission ROLE read {word}{flag}`"
                 )
             }
             Self::Client(error) if error.is_unauthorized() => {

@@ -22,6 +22,10 @@ pub(crate) struct Replica {
     pub(crate) parts: Vec<Part>,
     pub(crate) warnings: Warnings,
     pub(crate) barrier: Option<u64>,
+    /// A counter that increases when an event or a full read changes a permanent key.
+    pub(crate) permanent_version: u64,
+    /// A counter that increases when an event changes the value of an expiring key.
+    pub(crate) expiring_version: u64,
     /// The changes that are buffered to keep them out of the snapshot being taken at store index
     /// `barrier`. Each is paired with the position of its watch in `parts`.
     held: Vec<(usize, Changes)>,
@@ -56,6 +60,8 @@ impl Replica {
             parts: parts.collect(),
             warnings: Warnings::default(),
             barrier: None,
+            permanent_version: 0,
+            expiring_version: 0,
             held: Vec::new(),
             snapshot: None,
         }
@@ -89,6 +95,8 @@ impl Replica {
     /// applied, because an announcer could be waiting for confirmation of its write.
     pub(crate) fn replace(&mut self, trees: Vec<Tree>) -> Option<u64> {
         for (part, tree) in self.parts.iter_mut().zip(trees) {
+            let is_changed = tree.digest_permanent() != part.tree.digest_permanent();
+            self.permanent_version += u64::from(is_changed);
             part.reached = tree.index;
             part.tree = tree;
         }
@@ -106,6 +114,8 @@ impl Replica {
         let limit = self.barrier.unwrap_or(u64::MAX);
         let part = &mut self.parts[at];
         let before = part.tree.index;
+        let permanent_before = part.tree.permanent_changes;
+        let expiring_before = part.tree.expiring_changes;
 
         match &mut changes {
             Changes::V2(change) if before < last && last <= limit => part.tree.apply(&change.event),
@@ -127,6 +137,8 @@ impl Replica {
             }
         }
 
+        self.permanent_version += part.tree.permanent_changes - permanent_before;
+        self.expiring_version += part.tree.expiring_changes - expiring_before;
         let has_changed = part.tree.index > before;
         if has_changed {
             self.snapshot = None;

@@ -14,7 +14,7 @@ use oxetcd_template::watched::subject::Subject;
 use oxetcd_template::watched::tree::Tree;
 use oxetcd_template::watched::v3::{self, Warnings, to_index};
 
-use super::listing::{self, Values};
+use super::listing;
 use super::state::{SETTLE_MAX, read_events, read_part, read_parts};
 
 /// A way to find the values that the keys had at an earlier index.
@@ -33,12 +33,21 @@ enum PastSource {
     History,
 }
 
+/// The values that the expiring keys get in an earlier version.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Expiring {
+    Past,
+    /// They keep their present values, and are no part of the version's digest.
+    Present,
+}
+
 /// Reads the watched keys as they were at the earlier version `wanted`. Returns `None` if that
 /// version can no longer be reconstructed.
 pub(crate) async fn read_past(
     client: &Arc<Client>,
     subjects: &[Subject],
     wanted: &View,
+    expiring: Expiring,
 ) -> Option<Tree> {
     let present = read_parts(client, subjects, 0, &[], &mut Warnings::default())
         .await
@@ -56,20 +65,27 @@ pub(crate) async fn read_past(
             // values.
             let _ = timeout(
                 SETTLE_MAX,
-                rewind(client, subject, part, source, wanted.index),
+                rewind(client, subject, part, source, wanted.index, expiring),
             )
             .await;
             part.index = wanted.index;
         }
 
-        let tree = Tree::join(parts);
+        let mut tree = Tree::join(parts);
+        let mut identified = tree.clone();
+        if expiring == Expiring::Present {
+            identified = tree.without_expiring();
+            tree = Tree::join(present.clone()).with_permanent_keys_of(&tree);
+            tree.index = wanted.index;
+        }
+
         let is_wanted = |state: String| {
             wanted.has_values_of(&View {
                 state,
                 ..View::default()
             })
         };
-        if is_wanted(tree.to_state()) || is_wanted(tree.to_exact_state()) {
+        if is_wanted(identified.to_state()) || is_wanted(identified.to_exact_state()) {
             return Some(tree);
         }
     }
@@ -82,6 +98,7 @@ async fn rewind(
     tree: &mut Tree,
     source: PastSource,
     index: u64,
+    expiring: Expiring,
 ) -> Option<()> {
     let index = match source {
         PastSource::Store => index,
@@ -99,6 +116,14 @@ async fn rewind(
 
     let events = read_events(client, subject, index, tree.index).await?;
     for event in events.iter().rev().map(|change| &change.event) {
+        // Restore only permanent values then. The removal of an expired key has no TTL of its own.
+        let previous = event.prev_node.as_ref().unwrap_or(&event.node);
+        let was_expiring = previous.expiration.is_some() || event.action == "expire";
+        if expiring == Expiring::Present && was_expiring {
+            tree.assume(&event.node.key, None, warnings);
+            continue;
+        }
+
         let before = event
             .prev_node
             .as_ref()
@@ -119,9 +144,7 @@ async fn find_first_write(client: &Client, subject: &Subject, after: u64) -> Opt
         let range = v3::read(client, subject, 0).await.ok()?;
         indices.extend(range.keys.iter().map(|key| to_index(key.mod_revision)));
     } else {
-        let (found, _) = listing::read_tree(client, subject, 0, Values::Exact)
-            .await
-            .ok()?;
+        let (found, _) = listing::read_tree(client, subject, 0).await.ok()?;
         let mut nodes = Vec::from_iter(found.node);
         while let Some(node) = nodes.pop() {
             indices.push(node.modified_index);

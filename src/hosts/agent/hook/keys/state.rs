@@ -17,7 +17,7 @@ use oxetcd_template::watched::subject::Subject;
 use oxetcd_template::watched::tree::{Tree, has_ambiguous_value};
 use oxetcd_template::watched::v3::{self, Warnings};
 
-use super::listing::{self, Values};
+use super::listing;
 use super::read_error::ReadError;
 use super::watch::{Changes, Update, Watch, to_v2};
 
@@ -50,14 +50,16 @@ impl KeyReadError {
     }
 }
 
-/// Reads the keys linearizably. Returns the store index, and the digest by which a rollout identifies their values:
-/// first for a hook without copies, and then for a hook with copies.
+/// Reads the keys linearizably. Returns the store index, and each digest by which a rollout may identify
+/// their values. That depends on whether a hook has copies, and on whether its turns are implied.
 pub async fn read_state(
     client: &Arc<Client>,
     subjects: &[Subject],
-) -> Result<[(u64, String); 2], Box<KeyReadError>> {
+) -> Result<(u64, Vec<String>), Box<KeyReadError>> {
     let tree = Tree::join(read_parts(client, subjects, 0, &[], &mut Warnings::default()).await?);
-    Ok([tree.to_state(), tree.to_exact_state()].map(|state| (tree.index, state)))
+    let permanent = tree.without_expiring();
+    let states = [&tree, &permanent].map(|keys| [keys.to_state(), keys.to_exact_state()]);
+    Ok((tree.index, states.concat()))
 }
 
 /// Reads a linearizable snapshot of the watched keys, and returns one tree per item of `subjects`.
@@ -105,7 +107,7 @@ pub async fn read_part(
     // Missing permissions can hide some of the hook's keys. `listed` is the part that this read can
     // see, and `watched` is the part that a watch can see.
     let (mut tree, listed, watched) = if subject.api == Api::V2 {
-        let (found, coverage) = listing::read_tree(client, subject, index, Values::Exact).await?;
+        let (found, coverage) = listing::read_tree(client, subject, index).await?;
         let mut tree = Tree::new(&subject.key, found.index, found.node);
         for (key, value) in &found.exact {
             tree.set_exact(key, value);

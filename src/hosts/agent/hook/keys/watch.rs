@@ -60,6 +60,17 @@ impl Watch {
         Self::start(client, subject, Some(since), true)
     }
 
+    /// Starts a watch like [`Watch::since`], in which v2 values that are not UTF-8 come as Base64.
+    pub(crate) fn exact_since(client: &Arc<Client>, subject: &Subject, since: u64) -> Self {
+        if subject.api == Api::V3 {
+            return Self::since(client, subject, since);
+        }
+        Self::V2(v2::Watch::start_exact(
+            Arc::clone(client),
+            to_v2(subject, Some(since)),
+        ))
+    }
+
     /// Starts a watch at the current index. Its events may omit previous values.
     pub(super) fn from_now(client: &Arc<Client>, subject: &Subject) -> Self {
         Self::start(client, subject, None, false)

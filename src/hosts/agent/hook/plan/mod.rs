@@ -2,11 +2,13 @@
 //!
 //! - This file has the plan of an event hook or `exec-watch`, and `state` has that of a state hook.
 //! - `units` has the types in which a plan holds the decisions about its units.
+//! - `guards` tells implied turns and rollbacks from written ones.
 //! - `owners` accepts the owners that a step has yet to create.
 //! - `effective` completes a definition with what only this host knows.
 //! - `resolver` and `secrecy_cache` are the caches that a plan keeps between renderings.
 
 mod effective;
+mod guards;
 pub(crate) mod owners;
 mod resolver;
 mod secrecy_cache;
@@ -20,6 +22,8 @@ use std::time::Duration;
 
 use oxetcd_hookfile::schema::directory::{HookDirectory, HookError};
 use oxetcd_hookfile::schema::file::Hook;
+use oxetcd_hookfile::schema::script::to_shell_text;
+use oxetcd_hookfile::schema::turn::ShowOutput;
 use oxetcd_template::watched::subject::Subject;
 
 use crate::hook::process::command::CommandSpec;
@@ -55,6 +59,8 @@ pub struct Plan {
     /// Whether to log a line when the command exits with a non-zero code. Other failures, such as a
     /// timeout, are logged regardless.
     pub prints_codes: bool,
+    /// The users who may see the output of a failed command.
+    pub show_output: ShowOutput,
     pub state: Option<PathBuf>,
 }
 
@@ -76,6 +82,8 @@ pub enum OnFailure {
     Unset,
     /// Print the failure and continue.
     Continue,
+    /// Continue, but stay failing until the command succeeds for the same key.
+    Keep,
     /// Stop the hook with the failed command's exit code. The change is not recorded as handled.
     Stop,
 }
@@ -90,6 +98,9 @@ pub enum PlanError {
     /// reason.
     #[error("{0}: error: {1}")]
     User(String, UserError),
+    /// A command has template braces, which would stay literal. Holds the hook's name and the reason.
+    #[error("{0}: error: {1}")]
+    Braces(String, String),
 }
 
 impl HookPlan {
@@ -108,9 +119,26 @@ impl HookPlan {
     ///
     /// # Errors
     ///
+    /// [`PlanError::Braces`] if a command has template braces, and the errors of [`Self::resolve`].
+    pub(super) fn new(
+        name: &str,
+        hook: &Hook,
+        directory: &Path,
+        state: &Path,
+    ) -> Result<Self, PlanError> {
+        if let Some(mistake) = hook.list_literal_braces().into_iter().next() {
+            return Err(PlanError::Braces(name.to_owned(), mistake.text));
+        }
+        Self::resolve(name, hook, directory, state)
+    }
+
+    /// Builds the runtime settings of a definition that has already run on this host.
+    ///
+    /// # Errors
+    ///
     /// [`PlanError::User`] if the hook names an unknown user, or a user that this process may not
     /// run commands as.
-    pub(super) fn new(
+    pub(super) fn resolve(
         name: &str,
         hook: &Hook,
         directory: &Path,
@@ -168,10 +196,13 @@ impl Plan {
             spec: Arc::new(spec),
             on_failure: if hook.stops {
                 OnFailure::Stop
+            } else if hook.keeps_failures {
+                OnFailure::Keep
             } else {
                 OnFailure::Continue
             },
             prints_codes: true,
+            show_output: hook.turn.show_output,
             state: Some(state),
         }
     }
@@ -185,6 +216,7 @@ impl CommandSpec {
             user: hook.user.as_deref().map(User::find).transpose()?,
             json: hook.json,
             timeout: Some(hook.timeout.unwrap_or(TIMEOUT)),
+            stops_at_failure: to_shell_text(&hook.words).is_some_and(|text| hook.is_script(text)),
         })
     }
 }

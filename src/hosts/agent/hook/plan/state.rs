@@ -2,9 +2,8 @@
 //! runs on this host.
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use oxetcd_hookfile::copies::list_implied_directories;
@@ -12,16 +11,17 @@ use oxetcd_hookfile::schema::directory::HookDirectory;
 use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_hookfile::schema::path_item::{PathItem, PathKind};
 use oxetcd_hookfile::schema::probe::Probe;
+use oxetcd_hookfile::schema::script::to_shell_text;
 use oxetcd_hookfile::schema::settings::{OnDrift, VarsKey};
 use oxetcd_hookfile::schema::site::DEFAULT_HEALTH_TIMEOUT;
 use oxetcd_hookfile::schema::template::{Check, Template, TemplateText};
-use oxetcd_hookfile::schema::wait::Wait;
 use oxetcd_rollout::host::Options;
 use oxetcd_rollout::host::evidence::Limits;
 use oxetcd_system::host::atomic_file::Owner;
 use oxetcd_template::engine::Variables;
 use oxetcd_template::host::HostVariable;
 use oxetcd_template::watched::subject::Subject;
+use oxetcd_template::watched::tree::Tree;
 
 use super::resolver::Resolver;
 use super::secrecy_cache::SecrecyCache;
@@ -37,6 +37,9 @@ pub(crate) const RETRY: &str = "retry";
 
 pub(crate) const BALANCER_WARNING: &str = "it follows announced services and has `rollout`, so a balancer would send requests to a \
     stopped backend until its turn; remove `rollout`";
+
+/// The `verify-timeout` of a hook that sets neither that nor `timeout`.
+const VERIFY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The resolved settings of a hook that acts on the current state of its keys.
 #[derive(Clone, Debug)]
@@ -63,7 +66,6 @@ pub struct StatePlan {
     pub(in crate::hook) lacks_owner: bool,
     /// The watched keys other than `subject`, sorted.
     pub(crate) more_keys: Vec<String>,
-    pub(crate) wait: Wait,
     /// The templates, followed by the other items of `files`.
     pub(crate) files: Vec<FilePlan>,
     /// The position of each destination in `files`. A rollback has an earlier `hook`, but keeps these.
@@ -79,10 +81,13 @@ pub struct StatePlan {
     pub(crate) probe: Option<Probe>,
     /// Whether the hook stops running after a failure (`on-failure: stop`).
     pub(crate) stops: bool,
-    /// Whether the hook restores its last good files after a failure (`on-failure: rollback`).
+    /// Whether the hook restores its last good files after a failure.
     pub(crate) rolls_back: bool,
-    /// The number of hosts that may apply a change concurrently, or `None` without `rollout`.
+    /// The number of hosts that may apply a change concurrently, or `None` if the hook takes no turns.
     pub at_once: Option<u32>,
+    pub(crate) implied: ImpliedGuards,
+    /// Whether the guards differ from the hook's own, because they include those of `previous`.
+    pub(crate) has_inherited_guards: bool,
     pub(crate) hook: Arc<Hook>,
     /// The directory that contains the hook file.
     pub(crate) directory: PathBuf,
@@ -95,6 +100,27 @@ pub struct StatePlan {
     pub(crate) unit_files: UnitFiles,
     /// The decisions about the units in `reload` or `restart`. Only the plan for one turn has them.
     pub(crate) unit_turn: Option<Arc<UnitTurn>>,
+}
+
+/// The guards that a plan has although its hook does not write them. Clones share their cells.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ImpliedGuards {
+    pub(crate) has_turns: bool,
+    pub(crate) has_rollback: bool,
+    /// The reason why this host takes no turns, once the cluster has refused them.
+    pub(crate) turn_refusal: Arc<OnceLock<String>>,
+    /// The encoded last good files, if some of them must stay off the disk.
+    pub(crate) good_in_memory: Arc<Mutex<Option<Vec<u8>>>>,
+}
+
+impl ImpliedGuards {
+    fn of(hook: &Hook) -> Self {
+        Self {
+            has_turns: hook.implies_turns(),
+            has_rollback: hook.implies_rollback(),
+            ..Self::default()
+        }
+    }
 }
 
 /// The resolved settings of one item of `templates` or `files`.
@@ -153,18 +179,23 @@ impl StatePlan {
             resolver: Resolver::default(),
             unit_files: UnitFiles::default(),
             unit_turn: None,
-            wait: hook.wait,
             files: files.collect::<Result<_, _>>()?,
             positions: Arc::new(hook.positions.clone()),
             verify: hook.verify.as_ref().map(|words| CommandSpec {
-                timeout: hook.turn.verify_timeout.or(spec.timeout),
-                ..spec.with_words(words)
+                timeout: Some(choose_verify_timeout(hook, spec.timeout)),
+                ..spec.with_command_of(hook, words)
             }),
             probe: probe.filter(|probe| hook.verify == Some(probe.to_words())),
             spec: Arc::new(spec),
             stops: hook.stops,
-            rolls_back: hook.rolls_back,
-            at_once: hook.at_once,
+            rolls_back: hook.rolls_back || hook.implies_rollback(),
+            at_once: if hook.implies_turns() {
+                Some(1)
+            } else {
+                hook.at_once
+            },
+            implied: ImpliedGuards::of(hook),
+            has_inherited_guards: false,
             hook: Arc::new(hook.clone()),
             directory: directory.to_owned(),
             state,
@@ -222,7 +253,7 @@ impl StatePlan {
         self.files.get(*self.positions.get(dest)?)
     }
 
-    /// Returns whether the hook has `verify`, `on-failure: rollback` or `rollout`.
+    /// Returns whether the hook has `verify`, rolls back or takes turns.
     pub(crate) fn is_guarded(&self) -> bool {
         self.verify.is_some() || self.rolls_back || self.at_once.is_some()
     }
@@ -230,11 +261,11 @@ impl StatePlan {
     /// Returns whether an announcer that adds or removes a service instance waits for this hook to
     /// apply that change. A load balancer's hook is the typical example.
     pub(crate) fn is_follower(&self) -> bool {
-        self.at_once.is_none() && self.hook.turn.may_follow
+        !self.has_written_rollout() && self.hook.turn.may_follow
     }
 
-    /// Returns the names in the hook's `services` setting. Returns an empty list if the hook has no
-    /// `rollout` setting.
+    /// Returns the names in the hook's `services` setting. Returns an empty list if the hook takes
+    /// no turns.
     pub fn named_services(&self) -> &[String] {
         match &self.hook.turn.services {
             Some(names) if self.at_once.is_some() => names,
@@ -264,11 +295,7 @@ impl StatePlan {
 
     /// Returns the timeout for `verify` to pass and for the services to be announced again.
     pub(crate) fn verify_timeout(&self) -> Duration {
-        self.hook
-            .turn
-            .verify_timeout
-            .or(self.spec.timeout)
-            .unwrap_or_default()
+        choose_verify_timeout(&self.hook, self.spec.timeout)
     }
 
     /// Returns the time for which a turn may lose contact with the cluster. A service without a health
@@ -300,6 +327,15 @@ impl StatePlan {
         Options {
             at_once: self.at_once,
             recursive: self.rollout_subject.recursive,
+        }
+    }
+
+    /// Returns the digest by which the hook's rollout identifies the keys in `tree`.
+    pub(crate) fn to_state(&self, tree: &Tree) -> String {
+        if self.hook.paths.iter().any(|item| item.source().is_some()) {
+            tree.to_exact_state()
+        } else {
+            tree.to_state()
         }
     }
 
@@ -335,15 +371,29 @@ impl StatePlan {
         Some(self.to_spec(self.hook.files.check.as_ref()?))
     }
 
-    /// Returns the command for `prepare` or `check`. In a site, a failing line ends a script.
+    /// Returns the command for `prepare` or `check`. In a site, a failure also ends a script of one line.
     pub(crate) fn to_spec(&self, words: &[String]) -> CommandSpec {
-        let is_script = matches!(words, [shell, flag, _] if shell == "/bin/sh" && flag == "-c");
-        let mut spec = self.spec.with_words(words);
-        if is_script && self.is_service() {
-            spec.words.insert(1, OsString::from("-e"));
-        }
-
+        let mut spec = self.spec.with_command_of(&self.hook, words);
+        spec.stops_at_failure |= self.is_service() && to_shell_text(words).is_some();
         spec
+    }
+
+    /// Returns the command for a file's `check`, with `path` in place of `{{path}}`.
+    pub(crate) fn to_file_check(&self, check: &Check, path: &Path) -> CommandSpec {
+        CommandSpec {
+            stops_at_failure: check.is_script_of(&self.hook),
+            ..self
+                .spec
+                .with_words(&check.command(&path.to_string_lossy()))
+        }
+    }
+
+    /// Lists the files whose `check` lacks `{{path}}`, and so runs with the new files in place.
+    pub(crate) fn list_checked_in_place(&self) -> impl Iterator<Item = (&Path, &Check)> {
+        self.files.iter().filter_map(|file| {
+            let check = file.check.as_ref().filter(|check| !check.names_path())?;
+            Some((file.dest.as_path(), check))
+        })
     }
 
     /// Returns the output paths, with symbolic links in their directories resolved.
@@ -448,4 +498,18 @@ impl FilePlan {
             .map(|directory| directory.join(output::NEW));
         checked.chain([self.dest.clone()])
     }
+}
+
+/// Returns the time that `verify` and the announcements get, given the limit of the hook's `command`.
+fn choose_verify_timeout(hook: &Hook, command: Option<Duration>) -> Duration {
+    // A site writes the limit of each health check, and gives a service without one that of its commands.
+    let inherited = if hook.site.is_some() {
+        command
+    } else {
+        hook.timeout
+    };
+    hook.turn
+        .verify_timeout
+        .or(inherited)
+        .unwrap_or(VERIFY_TIMEOUT)
 }

@@ -20,6 +20,9 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use oxetcd_fleet::report::HealthResult;
+use oxetcd_hookfile::schema::file::Hook;
+use oxetcd_hookfile::schema::script::to_shell_text;
+use oxetcd_system::host::log_queue::Stream;
 use oxetcd_system::host::program::{self, CODE_NOT_EXECUTABLE, CODE_NOT_FOUND, Obstacle};
 
 use super::environment::Variables;
@@ -60,6 +63,8 @@ pub struct CommandSpec {
     /// Whether the event is written to the command's stdin, as JSON.
     pub json: bool,
     pub timeout: Option<Duration>,
+    /// Whether the words are a script for `/bin/sh -c` that stops at its first failure.
+    pub stops_at_failure: bool,
 }
 
 /// The environment and stdin for one run of a hook's command.
@@ -92,7 +97,16 @@ impl CommandSpec {
     pub(crate) fn with_words(&self, words: &[impl AsRef<OsStr>]) -> Self {
         Self {
             words: words.iter().map(OsString::from).collect(),
+            stops_at_failure: false,
             ..self.clone()
+        }
+    }
+
+    /// Returns the command `words` of `hook`, with the same user, environment and timeout.
+    pub(crate) fn with_command_of(&self, hook: &Hook, words: &[String]) -> Self {
+        Self {
+            stops_at_failure: to_shell_text(words).is_some_and(|text| hook.is_script(text)),
+            ..self.with_words(words)
         }
     }
 
@@ -165,6 +179,8 @@ pub(crate) enum Outcome {
         found: bool,
         cause: String,
     },
+    /// The command was not started, because it cannot receive its event. Holds the reason.
+    Refused(String),
     /// The command has exited with `code` for a known cause, such as a missing program or unit.
     ExitedBecause {
         code: i32,
@@ -207,7 +223,9 @@ impl Outcome {
             Self::Stopped => {
                 u8::try_from(CODE_SIGNALLED + Signal::SIGTERM as i32).unwrap_or(u8::MAX)
             }
-            Self::NotStarted { found: true, .. } | Self::Lost(_) => CODE_NOT_EXECUTABLE,
+            Self::NotStarted { found: true, .. } | Self::Refused(_) | Self::Lost(_) => {
+                CODE_NOT_EXECUTABLE
+            }
             Self::NotStarted { found: false, .. } => CODE_NOT_FOUND,
         }
     }
@@ -230,6 +248,7 @@ impl fmt::Display for Outcome {
             Self::NotStarted { program, cause, .. } => {
                 write!(f, "cannot be started: {program}: {cause}")
             }
+            Self::Refused(reason) => write!(f, "was not started: {reason}"),
             Self::ExitedBecause { code, cause } => write!(f, "exited with code {code}: {cause}"),
             Self::InStep(step, outcome) => write!(f, "failed, because `{step}` {outcome}"),
             Self::Lost(reason) => write!(f, "has an unknown result: {reason}"),
@@ -247,7 +266,7 @@ impl Outcome {
                 .map_or_else(|_| format!("signal {signal}"), |signal| signal.to_string()),
             Self::TimedOut(limit) => format!("timeout after {} s", limit.as_secs_f64()),
             Self::Stopped => String::from("terminated"),
-            Self::NotLoaded(reason) => reason.clone(),
+            Self::NotLoaded(reason) | Self::Refused(reason) => reason.clone(),
             Self::NotStarted { program, cause, .. } => {
                 format!("{program} cannot be started: {cause}")
             }
@@ -285,8 +304,8 @@ pub(crate) async fn run(
         outcome
     };
 
-    let stdout = tail.relay(stdout, io::stdout(), has_ended.subscribe());
-    let stderr = tail.relay(stderr, io::stderr(), has_ended.subscribe());
+    let stdout = tail.relay(stdout, Stream::Stdout, has_ended.subscribe());
+    let stderr = tail.relay(stderr, Stream::Stderr, has_ended.subscribe());
     let outcome = Box::pin(async { tokio::join!(waiting, stdout, stderr).0 }).await;
     if !matches!(outcome, Outcome::Exited(_)) {
         tail.discard_unfinished_line();
@@ -319,10 +338,13 @@ async fn wait(
 }
 
 fn spawn(spec: &CommandSpec, input: Input) -> Result<Child, Outcome> {
-    let mut words = match &spec.user {
-        Some(user) => user.wrap_command(&spec.words),
-        None => spec.words.clone(),
-    };
+    let mut words = spec.words.clone();
+    if spec.stops_at_failure {
+        words.insert(1, OsString::from("-e"));
+    }
+    if let Some(user) = &spec.user {
+        words = user.wrap_command(&words);
+    }
     if let Some(unit) = &input.unit {
         words = unconfined::wrap_command(unit, &words);
     }

@@ -30,6 +30,7 @@ SCRIPT
 
 # Wait for a background job, because a foreground job would delay the trap.
 systemd-run --quiet --collect --unit="$1" --description="prepare of an etcd hook" \
+  --property=UnsetEnvironment=ETCDCTL_API \
   --property=Type=oneshot --property=TimeoutStopSec=4 --property=IgnoreSIGPIPE=no /bin/sh "$3/script" &
 wait
 

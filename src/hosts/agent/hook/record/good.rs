@@ -1,4 +1,4 @@
-//! Stores the last successfully applied files, which a hook with `on-failure: rollback` restores
+//! Stores the last successfully applied files, which a hook that rolls back restores
 //! after a failure. They are kept together in the JSON file `NAME.good`, beside the state file.
 //!
 //! The hook's per-file backups cannot be used for a rollback: they may contain edits by other
@@ -14,6 +14,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 
+use oxetcd_base::util::mutex::lock;
 use oxetcd_hookfile::wanted::{Content, Rendered};
 use oxetcd_system::host::atomic_file::{self, Attributes, Chown, MODE_BITS, Owner};
 use oxetcd_system::host::extended_attributes::ExtendedAttributes;
@@ -121,15 +122,33 @@ impl FileSet {
 
     fn read_saved(plan: &StatePlan) -> Result<Option<Self>, WriteError> {
         let path = plan.good_path();
+        if let Some(bytes) = &*lock(&plan.implied.good_in_memory) {
+            return serde_json::from_slice(bytes)
+                .map_err(|error| WriteError::reading(&path, error.into()));
+        }
+
         let remedy = "remove it to take the present files as the last good ones";
         saved_file::read(&path, remedy).map_err(|error| WriteError::reading(&path, error))
     }
 
     /// Durably saves this set as the last good files.
+    ///
+    /// An implied rollback keeps the files of a tmpfs only in memory, because they may be secret.
     pub(crate) fn save(&self, plan: &StatePlan) -> Result<(), WriteError> {
         let path = plan.good_path();
         let write = || {
-            let bytes = serde_json::to_vec(self)?;
+            let mut bytes = serde_json::to_vec(self)?;
+            if plan.implied.has_rollback && plan.list_volatile_dests().next().is_some() {
+                let mut durable = self.clone();
+                durable
+                    .files
+                    .retain(|dest, _| backup::locate(plan, dest).is_some());
+                durable.lineage = Lineage::default();
+
+                let whole = std::mem::replace(&mut bytes, serde_json::to_vec(&durable)?);
+                *lock(&plan.implied.good_in_memory) = Some(whole);
+            }
+
             if fs::read(&path).is_ok_and(|found| found == bytes) {
                 return Ok(());
             }
@@ -141,6 +160,9 @@ impl FileSet {
 
     /// Adds each output file that is not yet in this rollback set, by reading the file from disk.
     /// If an unfinished change has already replaced the file, reads its backup instead.
+    ///
+    /// An implied rollback reads no backup. Its own changes save the files first, so that change has
+    /// begun without a rollback, as in an earlier release, and its files may have been in use for long.
     fn complete(
         &mut self,
         plan: &StatePlan,
@@ -170,7 +192,9 @@ impl FileSet {
 
             let mut entry = read(dest)?;
             let working = record.working.get(dest);
-            if record.is_command_pending && working.is_some_and(|digest| !entry.has(digest)) {
+            let is_replaced =
+                record.is_command_pending && working.is_some_and(|digest| !entry.has(digest));
+            if is_replaced && !plan.implied.has_rollback {
                 let backup = backup::locate(plan, dest);
                 entry = backup.map_or(Ok(entry), |path| SavedPath::read(&path))?;
             }

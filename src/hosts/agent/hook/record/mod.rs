@@ -14,6 +14,7 @@
 //!
 //! - `backup`, `good` and `unchecked` keep earlier versions of the rendered files.
 //! - `lineage` chooses the version that a rollback restores.
+//! - `release` keeps the permanent keys that last passed, to render them with newer expiring keys.
 //! - `refusal` keeps the difference of a file that a site may not overwrite.
 //!
 //! What has changed since:
@@ -22,6 +23,7 @@
 //! - `edits` has the digests that reveal edited settings, and `versions` compares a hook's definition
 //!   with the last one that passed.
 //! - `undo` recognizes a change that undoes another.
+//! - `writes` knows for which keys each file was last written.
 //!
 //! Who may write:
 //!
@@ -45,9 +47,11 @@ pub(crate) mod origin;
 pub(crate) mod owned;
 pub(crate) mod refusal;
 pub(crate) mod registration;
+pub(crate) mod release;
 mod signature;
 pub(crate) mod site;
 pub(crate) mod state_file;
 pub(crate) mod unchecked;
 pub(crate) mod undo;
 mod versions;
+pub(crate) mod writes;

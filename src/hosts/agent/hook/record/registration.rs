@@ -98,8 +98,8 @@ async fn wait_for_lock(path: &Path) -> Result<Lock, StateError> {
 }
 
 impl RegistrationNote {
-    /// Returns whether this registration is obsolete: the hook was removed, no longer sets
-    /// `rollout`, or watches another key. Returns false if the hook file is invalid.
+    /// Returns whether this registration is obsolete: the hook was removed, no longer takes
+    /// turns, or watches another key. Returns false if the hook file is invalid.
     fn is_obsolete(&self, state: &Path) -> bool {
         let name = &self.group.hook;
 
@@ -137,7 +137,7 @@ impl RegistrationNote {
     }
 
     fn is_rollout_of(&self, hook: &Hook) -> bool {
-        hook.at_once.is_some() && to_group(&self.group.hook, &hook.subject()) == self.group
+        hook.takes_turns() && to_group(&self.group.hook, &hook.subject()) == self.group
     }
 }
 

@@ -11,9 +11,10 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use oxetcd_fleet::history::HistoryEntry;
-use oxetcd_fleet::rollout::Phase;
+use oxetcd_fleet::rollout::{Phase, View};
 use oxetcd_hookfile::schema::directory::check_private_file;
 use oxetcd_hookfile::schema::file::{Hook, KeySource};
+use oxetcd_hookfile::wanted::Content;
 use oxetcd_rollout::host::Progress;
 use oxetcd_rollout::host::evidence::HookEvidence;
 use oxetcd_rollout::host::preparation::Preparation;
@@ -23,6 +24,7 @@ use super::error::StateError;
 use super::lock_file::Lock;
 use super::site::SiteRecord;
 use crate::hook::plan::state::{RETRY, StatePlan};
+use crate::hook::status;
 use crate::saved_file;
 use crate::services::LocalService;
 
@@ -32,6 +34,9 @@ const FORMAT: u32 = 2;
 /// The value that `HookEvidence::verified` stores in place of a digest if the hook has no `verify`
 /// command.
 pub(crate) const NO_VERIFY: &str = "none";
+
+/// The value of [`InputDigests::expiring`] while it is unknown which expiring keys the service runs.
+pub(crate) const UNSETTLED: &str = "unsettled";
 
 /// The content of a hook's state file: what it last applied, and the progress of any unfinished change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,6 +57,17 @@ pub(crate) struct RenderRecord {
     /// The digest of each file that the hook has written, by path. The digest is an empty string
     /// while the file is being replaced.
     pub(crate) files: BTreeMap<PathBuf, String>,
+    #[serde(skip_serializing_if = "FileWrites::is_empty")]
+    pub(crate) writes: FileWrites,
+    /// What the last good files were rendered from. Only a hook with an implied guard records it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) inputs: Option<InputDigests>,
+    /// The texts of the local templates among those inputs, by destination.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) templates: BTreeMap<PathBuf, String>,
+    /// The latest rendering, by which such a hook recognizes a rolled-back change after its own restart.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) latest: Option<KnownVersion>,
     /// Whether files were replaced and the command has not succeeded since.
     pub(crate) is_command_pending: bool,
     /// The digest that each file had before the pending change. A file is backed up only if it
@@ -99,6 +115,76 @@ pub(crate) struct RenderRecord {
     pub(crate) had_other_key: bool,
 }
 
+/// The digests of what a hook's files are rendered from.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct InputDigests {
+    /// The state of the permanent keys, in the form of [`View::state`].
+    pub(crate) permanent: String,
+    /// The digest of a local hook's settings and template files.
+    pub(crate) sources: String,
+    /// The digest of the expiring keys; empty if there are none.
+    pub(crate) expiring: String,
+}
+
+/// The digests of a rendering and of its inputs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KnownVersion {
+    pub(crate) inputs: InputDigests,
+    pub(crate) rendered: String,
+    /// The digest that stands for the files in a change. It stays while only expiring keys change.
+    pub(crate) version: String,
+}
+
+impl InputDigests {
+    /// Returns whether at most the expiring keys differ.
+    pub(crate) fn has_release_of(&self, other: &Self) -> bool {
+        self.sources == other.sources && self.to_view(0).has_values_of(&other.to_view(0))
+    }
+
+    pub(crate) fn to_view(&self, index: u64) -> View {
+        View {
+            index,
+            state: self.permanent.clone(),
+            ..View::default()
+        }
+    }
+}
+
+/// The occasion on which a file was written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FileWrite {
+    /// The index of the keys that the hook had applied before.
+    pub after: u64,
+    /// The index of the keys from which the file was rendered.
+    pub index: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct FileWrites {
+    /// The last write of each file in a change that has passed.
+    pub(super) passed: BTreeMap<PathBuf, FileWrite>,
+    /// The writes since then, which a rollback takes back.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) pending: BTreeMap<PathBuf, FileWrite>,
+}
+
+impl FileWrites {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.passed.is_empty() && self.pending.is_empty()
+    }
+
+    pub(crate) fn roll_back(&mut self) {
+        self.pending.clear();
+    }
+
+    /// Forgets the write of a file that has since been written without a change, as for a balancer's backends.
+    pub(crate) fn forget(&mut self, dest: &Path) {
+        self.passed.remove(dest);
+        self.pending.remove(dest);
+    }
+}
+
 /// A change that another program has made to one of the hook's output files.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ForeignChange {
@@ -135,12 +221,14 @@ pub(crate) enum Deviation {
 
 #[derive(Debug, thiserror::Error)]
 pub enum RetryError {
-    #[error("cannot use {0}: {1} (is it a hook with templates that has run on this host?)")]
+    #[error("cannot use {0}: {1} (is it a hook that has run on this host?)")]
     File(PathBuf, io::Error),
+    #[error("the hook {0} has no failed change to retry; see etcdctl hook status")]
+    NotFailing(String),
     #[error("the hook {0} has not rolled back; see etcdctl hook status")]
     NotRolledBack(String),
     #[error(
-        "the hook {0} has `rollout`, so its state is halted for all hosts; for its `undo` or `rollout resume` command, see etcdctl rollout status"
+        "the hook {0} takes turns, so its state is halted for all hosts; for its `undo` or `rollout resume` command, see etcdctl rollout status"
     )]
     Halted(String),
 }
@@ -191,13 +279,32 @@ impl RenderRecord {
         if plan.at_once.is_none() {
             self.forget_services();
         }
+        if !plan.separates_expiring_keys() && self.inputs.take().is_some() {
+            self.templates.clear();
+            self.latest = None;
+            atomic_file::remove_if_exists(&plan.release_path()).map_err(StateError::Write)?;
+        }
         Ok(())
+    }
+
+    /// Notes that the files are about to get other expiring keys, so that a refresh is owed until one passes.
+    pub(crate) fn unsettle_expiring_keys(&mut self) {
+        if let Some(inputs) = &mut self.inputs {
+            UNSETTLED.clone_into(&mut inputs.expiring);
+        }
     }
 
     /// Returns the digest of a file as the hook last wrote it, if that is known.
     pub(crate) fn find_written(&self, dest: &Path) -> Option<&str> {
         let digest = self.files.get(dest).map(String::as_str);
         digest.filter(|digest| !digest.is_empty())
+    }
+
+    /// Returns whether the hook has put something at `dest`, and has not removed it again.
+    pub(crate) fn has_written(&self, dest: &Path) -> bool {
+        self.files
+            .get(dest)
+            .is_some_and(|digest| *digest != Content::Absent.to_digest())
     }
 
     /// Forgets the recorded digests of the files that are about to be replaced. `next` holds the
@@ -257,6 +364,11 @@ impl RenderRecord {
         }
     }
 
+    /// Returns whether the last change has failed after it had replaced files.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.has_rolled_back() || matches!(self.progress, Some(Progress::Failed { .. }))
+    }
+
     pub(crate) fn has_rolled_back(&self) -> bool {
         matches!(
             self.progress,
@@ -268,26 +380,39 @@ impl RenderRecord {
     }
 }
 
-/// Asks the named hook to retry the change that it has rolled back, by creating a marker file in its state directory.
+/// Asks the named hook to retry the changes that have failed or that it has rolled back, by creating a
+/// marker file in its state directory.
 pub fn request_retry(directory: &Path, name: &str) -> Result<(), RetryError> {
+    let status = status::read(&directory.join(format!("{name}{}", status::EXTENSION)));
+    if status.is_none_or(|status| status.failing_keys == 0 || status.stopped) {
+        check_rolled_back(directory, name)?;
+    }
+
+    let path = directory.join(format!("{name}.{RETRY}"));
+    let written = replace_file(&path, "");
+    written
+        .map(drop)
+        .map_err(|error| RetryError::File(path, error))
+}
+
+fn check_rolled_back(directory: &Path, name: &str) -> Result<(), RetryError> {
     let path = directory.join(format!("{name}.rendered"));
+    if !path.exists() && path.with_extension("state").exists() {
+        return Err(RetryError::NotFailing(name.to_owned()));
+    }
+
     let bytes = std::fs::read(&path).map_err(|error| RetryError::File(path.clone(), error))?;
     let record: RenderRecord = serde_json::from_slice(&bytes).unwrap_or_default();
 
     if !record.has_rolled_back() {
         return Err(RetryError::NotRolledBack(name.to_owned()));
     }
-    // Refuse a local retry if the hook uses `rollout`, which a nonempty `view.state` indicates. The
+    // Refuse a local retry if the hook takes turns, which a nonempty `view.state` indicates. The
     // failure has halted all hosts, so the operator must run `etcdctl rollout resume` instead.
     if matches!(&record.progress, Some(Progress::Undone { view, .. }) if !view.state.is_empty()) {
         return Err(RetryError::Halted(name.to_owned()));
     }
-
-    let path = path.with_extension(RETRY);
-    let written = replace_file(&path, "");
-    written
-        .map(drop)
-        .map_err(|error| RetryError::File(path, error))
+    Ok(())
 }
 
 /// A hook's state file, which records what the hook last applied. This value holds the file's lock.

@@ -38,9 +38,15 @@ impl HookPlan {
         // turns, and rolled back if it fails.
         if let Self::State(present) = &mut plan
             && let Some(hook) = present.read_previous_version()
-            && let Ok(Self::State(previous)) = Self::new(&present.name, &hook, directory, state)
+            && let Ok(Self::State(previous)) = Self::resolve(&present.name, &hook, directory, state)
         {
             present.succeed(*previous);
+        }
+
+        if let Self::State(present) = &mut plan
+            && present.implied.turn_refusal.get().is_some()
+        {
+            present.drop_implied_turns();
         }
         plan
     }
@@ -107,10 +113,14 @@ impl StatePlan {
     /// Inherits `rollout` and `on-failure: rollback` from the hook's previous version. An edit that
     /// removes those settings is thus still applied in turns, and rolled back if it fails.
     pub(in crate::hook) fn succeed(&mut self, previous: Self) {
+        let own = (self.at_once, self.has_written_rollout(), self.rolls_back);
+        let has_written_rollback = self.has_written_rollback() || previous.has_written_rollback();
+
         // A site's hook has other hosts than the hand-written one, so they share no rollout.
         if let Some(limit) = previous.at_once
             && previous.hook.site_name() == self.hook.site_name()
         {
+            self.implied.has_turns = !self.has_written_rollout() && previous.implied.has_turns;
             self.at_once = Some(
                 self.at_once
                     .map_or(limit, |configured| configured.min(limit)),
@@ -120,7 +130,11 @@ impl StatePlan {
         }
 
         self.rolls_back |= previous.rolls_back;
+        self.implied.has_rollback = self.rolls_back && !has_written_rollback && !self.is_service();
         self.stops &= !previous.rolls_back;
+        self.has_inherited_guards = own
+            != (self.at_once, self.has_written_rollout(), self.rolls_back)
+            || self.implied.has_rollback != self.hook.implies_rollback();
         self.previous = Some(Arc::new(previous));
     }
 
@@ -167,9 +181,7 @@ impl StatePlan {
     /// Returns whether an edited hook must now restart to use its new rollout and rollback
     /// settings. The hook inherits the old settings until the edit has succeeded on this host.
     pub(crate) fn has_finished_transition(&self, record: &RenderRecord) -> bool {
-        let has_inherited = self.at_once != self.hook.at_once
-            || self.rolls_back != self.hook.rolls_back
-            || self.rollout_subject != self.subject;
+        let has_inherited = self.has_inherited_guards || self.rollout_subject != self.subject;
         has_inherited && !self.is_untried(record)
     }
 
@@ -202,23 +214,6 @@ impl StatePlan {
 
         plan.set_limits(record.evidence.to_rollback_limits(plan.limits()));
         Arc::new(plan)
-    }
-
-    /// Returns the settings for the turn of a change, if that turn keeps the earlier time limits.
-    /// An untried limit would otherwise fail a good change.
-    pub(crate) fn with_earlier_limits(&self, record: &RenderRecord) -> Option<Arc<Self>> {
-        // The change that edits the limits must meet them, because its undo also restores them.
-        let limits = self.limits();
-        let edits_limits = self
-            .find_previous(record)
-            .is_some_and(|previous| previous.limits() != limits);
-        if edits_limits || record.has_never_passed() || !record.evidence.defers_limits(limits) {
-            return None;
-        }
-
-        let mut plan = self.clone();
-        plan.set_limits(record.evidence.to_rollback_limits(limits));
-        Some(Arc::new(plan))
     }
 
     /// Returns which steps (checks or command) must run to test a new or edited hook definition,

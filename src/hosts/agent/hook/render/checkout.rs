@@ -70,7 +70,7 @@ impl CheckoutHook {
         })
     }
 
-    /// Parses a hook definition stored in a key. Its `strict` setting defaults to true.
+    /// Parses a hook definition stored in a key.
     pub fn from_key(api: Api, key: &str, value: &[u8]) -> Result<Self, CheckoutError> {
         let hook = parse_key_hook(api, key, value)
             .map_err(|problems| CheckoutError::InvalidKey(key.to_owned(), problems.to_string()))?;
@@ -90,7 +90,14 @@ impl CheckoutHook {
         Ok(paths)
     }
 
-    /// Runs the `check` command of each template and copy on its file, and stops at the first failure.
+    /// Returns whether the `check` of a file lacks `{{path}}`, so that [`Self::check`] cannot run it.
+    pub fn has_file_check_in_place(&self) -> bool {
+        let template_checks = self.hook.templates.iter().map(|template| &template.check);
+        let checks = template_checks.chain(self.hook.paths.iter().map(|item| &item.check));
+        checks.flatten().any(|check| !check.names_path())
+    }
+
+    /// Runs each `check` that has `{{path}}` on its file, and stops at the first failure.
     /// `paths` is the result of [`Self::write`].
     pub async fn check(
         &self,
@@ -113,20 +120,23 @@ impl CheckoutHook {
             .filter(|item| item.kind != PathKind::Absent);
         let checks = self.hook.templates.iter().map(|template| &template.check);
         for (check, path) in checks.chain(items.map(|item| &item.check)).zip(paths) {
-            let Some(check) = check else {
+            let Some(check) = check.as_ref().filter(|check| check.names_path()) else {
                 continue;
             };
 
+            let mut command = check.command(&path.to_string_lossy());
+            if check.is_script_of(&self.hook) {
+                command.insert(1, String::from("-e"));
+            }
             let shell = ["/bin/sh", "-c", redirection, "check"].map(String::from);
-            let words = shell
-                .into_iter()
-                .chain(check.command(&path.to_string_lossy()));
+            let words = shell.into_iter().chain(command);
             let spec = CommandSpec {
                 words: words.map(OsString::from).collect(),
                 environment: self.hook.environment.clone(),
                 user: None,
                 json: false,
                 timeout: Some(self.hook.timeout.unwrap_or(TIMEOUT)),
+                stops_at_failure: false,
             };
             let input = Input {
                 context: vec![("ETCD_HOOK_NAME", name.to_owned())],

@@ -38,6 +38,7 @@ pub fn guess_type_mistakes(plan: &StatePlan) -> Vec<String> {
     plan.to_templates()
         .read_each(None)
         .flatten()
+        .filter(|template| template.options.is_strict)
         .flat_map(|template| find_bare_conditions(&template.name, &template.text))
         .collect()
 }

@@ -13,6 +13,7 @@ use oxetcd_hookfile::copies::CopyError;
 use oxetcd_hookfile::render::{ClaimError, PrepareError};
 use oxetcd_template::watched::tree::Tree;
 
+use super::complete::prepare_and_consult;
 use super::prepare::{Prepared, look_up_host, prepare};
 use crate::hook::keys::feed::Feed;
 use crate::hook::plan::state::StatePlan;
@@ -99,12 +100,11 @@ impl HookRenderer {
                 ))
             })?;
 
-        let mut prepared = tokio::select! {
+        let prepared = tokio::select! {
             biased;
-            prepared = prepare(Arc::clone(&self.plan), Arc::clone(tree), Ok(())) => prepared,
+            prepared = Box::pin(prepare_and_consult(&self.plan, tree, &self.client)) => prepared,
             never = self.show_if_slow() => match never {},
         };
-        Box::pin(prepared.consult(&self.plan, tree, &self.client)).await;
 
         if let Err(error) = &prepared.files
             && matches!(
@@ -143,9 +143,8 @@ impl HookRenderer {
 
         next_change().await;
         loop {
-            let quiet = self
-                .plan
-                .wait
+            let wait = self.plan.hook.wait.unwrap_or_default();
+            let quiet = wait
                 .min
                 .max(earliest.saturating_duration_since(Instant::now()));
             if timeout(quiet, next_change()).await.is_err() {

@@ -8,6 +8,7 @@
 //! - `secrecy` keeps the text of secret templates out of messages.
 //! - `secret_files` finds the secrets from which each file is made.
 //! - `empty_source` waits while a template file is empty because it is being overwritten.
+//! - `migrate` keeps an upgrade from changing the file of a template that has become strict.
 //! - `balancer_inputs` keeps the inputs from which a balancer renders other instances.
 //! - `checkout` renders the hooks of a checkout, for `etcdctl render`.
 
@@ -17,6 +18,7 @@ mod complete;
 pub(crate) mod empty_source;
 pub(crate) mod installed;
 pub(crate) mod latest;
+mod migrate;
 pub(crate) mod prepare;
 pub(crate) mod removals;
 pub(crate) mod secrecy;

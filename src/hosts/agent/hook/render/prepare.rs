@@ -21,11 +21,13 @@ use oxetcd_template::usage::KeyUsage;
 use oxetcd_template::watched::tree::Tree;
 
 use super::balancer_inputs::BalancerInputs;
+use super::migrate::refuse_other_result;
 use crate::hook::keys::instances::to_backends;
 use crate::hook::output::Signature;
 use crate::hook::plan::state::StatePlan;
 use crate::hook::record::origin::find_hold;
 use crate::hook::record::owned::Removals;
+use crate::hook::record::release::Release;
 use crate::hook::record::state_file::RenderRecord;
 use crate::hook::status::Hold;
 
@@ -37,7 +39,7 @@ pub(crate) struct Prepared {
     /// The digest of the watched keys. Empty for a hook with templates, which compares its rendered
     /// files instead.
     pub(crate) tree: String,
-    /// The digest by which a rollout identifies these keys; empty for a hook without `rollout`.
+    /// The digest by which a rollout identifies these keys; empty for a hook without turns.
     pub(crate) state: String,
     /// Whether the hook's first watched key is missing from the store.
     pub(crate) is_missing: bool,
@@ -70,6 +72,8 @@ pub(crate) struct Prepared {
     pub(crate) sources: SourceCheck,
     /// The rendering inputs, with which a balancer renders these files again when its backends change.
     pub(crate) inputs: Option<Arc<BalancerInputs>>,
+    /// What the files were rendered from. Set only for a hook with an implied guard.
+    pub(crate) release: Option<Arc<Release>>,
     /// The secrets that are masked in the output of the hook's commands.
     pub(crate) secrets: Arc<Secrets>,
 }
@@ -164,14 +168,21 @@ impl Prepared {
             (Err(error), None) => digest([error.to_string().as_bytes()]),
         };
 
+        let mut release = None;
+        if plan.separates_expiring_keys() {
+            release = Some(Arc::new(Release::capture(plan, tree)));
+        }
+        let state = match &release {
+            _ if plan.at_once.is_none() => String::new(),
+            Some(release) if plan.refreshes() => release.digests.permanent.clone(),
+            Some(_) | None => plan.to_state(tree),
+        };
+
         Self {
             index: tree.index,
             tree: tree_digest,
             is_outdated: plan.is_outdated_in(tree),
-            state: plan
-                .at_once
-                .map(|_| to_state(plan, tree))
-                .unwrap_or_default(),
+            state,
             is_missing: tree.parts()[0].is_missing(),
             is_partial: tree.is_partial,
             gap: tree.find_gap(),
@@ -185,6 +196,7 @@ impl Prepared {
             signature,
             sources: SourceCheck::default(),
             inputs,
+            release,
             secrets: Arc::new(collect_secrets(plan, tree)),
         }
     }
@@ -272,6 +284,7 @@ async fn run_job(
         names.append(&mut rendering.host_names);
     }
 
+    Box::pin(refuse_other_result(plan, job, tree, &rendering)).await?;
     Ok(rendering)
 }
 
@@ -297,15 +310,6 @@ fn digest_paths(plan: &StatePlan, paths: &[Rendered]) -> String {
         |path: &Rendered| format!("{} {}", path.content.to_digest(), path.dest.display());
     let lines = Vec::from_iter(paths.iter().map(describe));
     digest(lines.iter().map(String::as_bytes))
-}
-
-/// Returns the digest by which the hook's rollout identifies the keys in `tree`.
-fn to_state(plan: &StatePlan, tree: &Tree) -> String {
-    if plan.hook.paths.iter().any(|item| item.source().is_some()) {
-        tree.to_exact_state()
-    } else {
-        tree.to_state()
-    }
 }
 
 /// Fetches the host's name and address from its daemon, if `vars` or a template needs them. Fails

@@ -1,10 +1,10 @@
 //! Finds the secrets from which a hook's files are made. `record::access` then protects those files,
 //! and the secrets are masked in the output of the hook's commands.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use serde_json::json;
 use tokio::time::timeout;
 
@@ -21,7 +21,7 @@ use oxetcd_hookfile::schema::template::TemplateText;
 use oxetcd_hookfile::wanted::{Rendered, Secret};
 use oxetcd_template::usage::KeyUsage;
 use oxetcd_template::watched::subject::Subject;
-use oxetcd_template::watched::tree::{Tree, TreeNode, clean, is_within};
+use oxetcd_template::watched::tree::{Tree, clean, is_within};
 
 use crate::hook::plan::state::{FileSource, StatePlan};
 use crate::hook::record::access::{is_recorded, is_written, lacks_mode};
@@ -30,8 +30,36 @@ use crate::hook::record::state_file::RenderRecord;
 /// The customary prefix of secrets. Its keys count as secret even without a mark.
 pub const SECRETS_PREFIX: &str = "/secrets";
 
-/// The longest wait for the cluster's list of secret keys.
-const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
+/// The longest wait for the cluster's list of secret keys. All hooks of a host may ask at once.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// For each key of a hook, the secret keys and prefixes that overlap with it.
+pub(super) type FetchedMarks = Vec<Result<Vec<String>, PrepareError>>;
+
+/// Fetches the marks that [`list_secrets`] needs.
+///
+/// An earlier answer cannot be reused, because a key is marked just before its secret value is
+/// written, and no watch reports a mark.
+pub(super) async fn fetch_hook_marks(
+    plan: &StatePlan,
+    tree: &Tree,
+    client: &Client,
+) -> FetchedMarks {
+    if !tree.is_oxetcd || plan.is_service() || !plan.has_templates() {
+        return Vec::new();
+    }
+
+    let subjects = plan.subjects();
+    let fetching = subjects.iter().map(|subject| {
+        let find_unmarked = move |marks: &[String]| {
+            let mut nodes = tree.below(&clean(&subject.key)).into_iter();
+            let node = nodes.find(|node| node.has_value() && !is_marked(&node.key, marks))?;
+            Some(node.stored_key().to_owned())
+        };
+        fetch_marks(client, subject, find_unmarked)
+    });
+    join_all(fetching).await
+}
 
 /// Returns the secrets in a hand-written hook's files, and fills in those of each of `files` that has no
 /// `mode`. `usages` belongs to the templates, which come first in `files`.
@@ -44,6 +72,7 @@ pub(super) async fn list_secrets(
     plan: &StatePlan,
     tree: &Tree,
     client: &Client,
+    fetched: FetchedMarks,
     usages: &[KeyUsage],
     files: &mut [Rendered],
 ) -> Result<Secrets, PrepareError> {
@@ -54,8 +83,8 @@ pub(super) async fn list_secrets(
 
     let mut marks = vec![SECRETS_PREFIX.to_owned()];
     let mut is_unanswered = false;
-    for subject in plan.subjects().iter().filter(|_| tree.is_oxetcd) {
-        match fetch_marks(client, subject, tree).await {
+    for result in fetched {
+        match result {
             Ok(fetched) => marks.extend(fetched),
             Err(error) if has_new_content(plan, files) => return Err(error),
             // A lost file must be restored even while the cluster has no quorum.
@@ -175,10 +204,15 @@ fn has_new_content(plan: &StatePlan, files: &[Rendered]) -> bool {
 }
 
 /// Fetches the secret keys and prefixes that overlap with `subject`, normalized.
-async fn fetch_marks(
+/// `find_unmarked` returns a key below `subject` that none of the given marks covers.
+///
+/// # Errors
+///
+/// The cluster does not say which keys are secret.
+pub async fn fetch_marks(
     client: &Client,
     subject: &Subject,
-    tree: &Tree,
+    find_unmarked: impl FnOnce(&[String]) -> Option<String>,
 ) -> Result<Vec<String>, PrepareError> {
     let Some(page) = fetch_page(client, subject.api, &subject.key).await? else {
         return Ok(Vec::new());
@@ -189,11 +223,10 @@ async fn fetch_marks(
     // A role that may read only the keys below the root learns nothing about the root itself. Ask
     // about a key without a mark of its own then, which is secret only through a mark further up.
     let mut is_secret = page.is_secret;
-    let is_unmarked = |node: &&Arc<TreeNode>| node.has_value() && !is_marked(&node.key, &below);
     if is_secret.is_none()
-        && let Some(node) = tree.below(&root).into_iter().find(is_unmarked)
+        && let Some(key) = find_unmarked(&below)
     {
-        let page = fetch_page(client, subject.api, node.stored_key()).await?;
+        let page = fetch_page(client, subject.api, &key).await?;
         is_secret = page.and_then(|page| page.is_secret);
     }
 
@@ -204,7 +237,8 @@ async fn fetch_marks(
     })
 }
 
-fn is_marked(key: &str, marks: &[String]) -> bool {
+/// Returns whether one of `marks` covers the normalized `key`.
+pub fn is_marked(key: &str, marks: &[String]) -> bool {
     marks.iter().any(|mark| is_within(key, mark))
 }
 

@@ -418,10 +418,18 @@ impl Service {
 
         self.refused.remove(name);
         self.removals.note_defined(name, &hook);
-        log_warnings(name, &hook, &self.connection.client, &self.notify);
+        log_warnings(name, &hook, &self.notify);
+
+        let earlier = self.earlier.remove(name);
+        if let Some(earlier) = &earlier {
+            self.notify.update(name, |status| {
+                status.skips = earlier.skips;
+                // An order that the previous hook service has followed may still be on its way.
+                status.restarts.clone_from(&earlier.restarts);
+            });
+        }
 
         // A process that the command has left behind has ended with the previous hook service.
-        let earlier = self.earlier.remove(name);
         if let Some(stray) = earlier.and_then(|status| status.stray_process) {
             let stray = StrayProcess {
                 was_killed: true,
@@ -448,6 +456,7 @@ impl Service {
             status.source = hook.source.as_ref().map(KeySource::label);
             status.source_obstacle = None;
             status.is_outdated = false;
+            status.begin_runs(&hook);
 
             // Reset the progress before the hook starts. Otherwise, this host could report the old
             // definition's success as that of the new one.
@@ -464,6 +473,8 @@ impl Service {
             status.unblock();
             status.stopped = false;
             status.failing = None;
+            status.failing_keys = 0;
+            status.has_backlog = false;
             status.running_since = None;
             status.rolled_back = None;
             status.halted = None;

@@ -65,8 +65,10 @@ impl HookTask {
 
             // A hook also exits once its `prepare` has created a missing owner.
             let lacked_owner = matches!(&self.plan, HookPlan::State(plan) if plan.lacks_owner);
-            let may_restart =
-                (self.is_from_key || lacked_owner) && *self.stage.borrow() == Stage::Running;
+            // And it exits once the cluster has refused its implied turns.
+            let lacks_turns = matches!(&self.plan, HookPlan::State(plan) if plan.implied.turn_refusal.get().is_some());
+            let may_restart = (self.is_from_key || lacked_owner || lacks_turns)
+                && *self.stage.borrow() == Stage::Running;
             match ended {
                 // The hook exited because its rollout or rollback settings were edited, and this
                 // loop will restart it. Wake the task that unregisters this host from obsolete

@@ -1,6 +1,7 @@
 //! Runs one state hook, which renders files from keys and runs one command for any number of changes.
 //!
-//! - `run` has the main loop, and `schedule` decides when the hook acts.
+//! - `run` has the main loop, and `schedule` decides when the hook acts. `whole` asks the cluster
+//!   whether a change may skip the delay.
 //! - `executor` carries out the tasks of the hook's state machine, such as asking for a turn.
 //! - `revert` repeats `prepare` after a reverted change.
 //! - `once` and `preview` support one-off commands such as `etcdctl hook write`.
@@ -13,8 +14,8 @@
 //! 3. `install` checks the files, replaces them, runs the command, and rolls back after a failure.
 //! 4. `record` saves the result in the state directory.
 //!
-//! A hook with `verify`, `on-failure: rollback` or `rollout` is called *guarded*. A guarded hook
-//! also saves its progress between steps.
+//! A hook that has `verify`, rolls back or takes turns is called *guarded*. A guarded hook also saves
+//! its progress between steps. Its rollback and its turns are either written or *implied*.
 
 mod executor;
 pub(crate) mod once;
@@ -24,3 +25,4 @@ pub(crate) mod run;
 mod schedule;
 mod service_names;
 mod warnings;
+mod whole;

@@ -180,15 +180,19 @@ async fn try_write(
         return restore_lost_files(&mut applier).await;
     }
 
-    // Only `etcd-hooks.service` can take turns or roll back. If the hook needs either and has run
-    // before, apply no changes here, and only restore missing files.
-    let needs_service = plan.at_once.is_some() || plan.rolls_back;
-    if needs_service && !is_first_run(&applier) {
+    // Only `etcd-hooks.service` can take turns or roll back. If the hook asks for either and has run
+    // before, apply no changes here, and only restore missing files. An implied guard lets a service
+    // start with the present keys, unless those have failed.
+    let needs_service = plan.has_written_rollout() || plan.has_written_rollback();
+    let has_failed = plan.rolls_back && applier.record.has_failed();
+    if needs_service && !is_first_run(&applier) || has_failed {
         return restore_lost_files(&mut applier).await;
     }
 
     let prepared = render(&applier).await?;
-    if plan.at_once.is_some() {
+    if plan.implied.has_turns {
+        check_halt(&applier).await?;
+    } else if plan.has_written_rollout() {
         check_rollout(&applier, &prepared).await?;
     }
     install(&mut applier, prepared).await
@@ -311,6 +315,26 @@ async fn check_rollout(applier: &Applier, prepared: &Prepared) -> Result<(), Onc
     }
 }
 
+/// Fails if the rollout of a hook with implied turns is known to be halted or paused.
+async fn check_halt(applier: &Applier) -> Result<(), OnceError> {
+    // Ignore an error, because the host may be unable to take turns at all.
+    let Ok(overview) = applier.client.fetch_rollouts().await else {
+        return Ok(());
+    };
+
+    let group = to_group(&applier.plan.name, &applier.plan.subject);
+    let mut rollouts = overview
+        .rollouts
+        .iter()
+        .filter(|listed| listed.group == group);
+    if rollouts.any(|rollout| rollout.halt.is_some() || rollout.paused_at.is_some()) {
+        return Err(OnceError::blocked(
+            "the rollout is halted or paused; see etcdctl rollout status, or start etcd-hooks.service",
+        ));
+    }
+    Ok(())
+}
+
 /// Returns why a newly added host must wait for a turn, or `None` if it may apply the keys right
 /// away. `state` is the digest of the keys.
 fn find_obstacle(rollout: &ListedRollout, state: &str) -> Option<&'static str> {
@@ -365,9 +389,8 @@ fn has_usable_files(plan: &StatePlan) -> bool {
     // After a failed change, do not require the files that the change added, because a rollback
     // deletes them. A service that runs `hook write` in `ExecStartPre` would wait for those files,
     // so the rollback could not restart it.
-    let has_failed =
-        record.has_rolled_back() || matches!(record.progress, Some(Progress::Failed { .. }));
-    if plan.rolls_back && has_failed && has_good_files(plan, &record) {
+    let has_rolled_back = plan.rolls_back && record.has_failed();
+    if has_rolled_back && !plan.has_lost_volatile_files(&record) && has_good_files(plan, &record) {
         return true;
     }
 

@@ -108,7 +108,7 @@ impl<'a> Previewer<'a> {
             }
         };
 
-        if plan.at_once.is_some() && !plan.follows_services() && tree.has_transient_keys() {
+        if plan.has_written_rollout() && !plan.follows_services() && tree.has_transient_keys() {
             warn(&BALANCER_WARNING.to_owned());
         }
 

@@ -24,7 +24,8 @@ use oxetcd_template::watched::tree::Tree;
 use super::executor::Executor;
 use super::once::lock_gate;
 use super::revert::note_revert;
-use super::schedule::Schedule;
+use super::schedule::{Schedule, choose_expiring_gap};
+use super::whole::watch_whole_changes;
 use crate::hook::event_hook::run::RunError;
 use crate::hook::install::balancer::Balancer;
 use crate::hook::install::deploy::Applier;
@@ -84,6 +85,8 @@ struct Run {
     leftovers: Vec<PathBuf>,
     /// Whether `leftovers` must be searched for again.
     are_leftovers_outdated: bool,
+    /// Whether a key has changed since the last rendering began.
+    has_backlog: bool,
 }
 
 /// Keeps a hook's files up to date, until shutdown or a fatal failure. Returns the exit code, which
@@ -120,6 +123,7 @@ pub(in crate::hook) async fn run(
             ));
         }
         status.progress = Some(to_progress(&plan));
+        status.lacks_turns = plan.implied.turn_refusal.get().cloned();
     });
 
     let gate = lock_gate(&plan).await?;
@@ -143,7 +147,7 @@ pub(in crate::hook) async fn run(
     };
 
     let mut run = Run {
-        schedule: Schedule::new(plan.wait),
+        schedule: Schedule::new(plan.hook.wait.unwrap_or_default()),
         lookout: Lookout::start(Some(&plan.name), plan.subjects(), &client, &notify),
         plan: Arc::new(plan),
         client: Arc::clone(&client),
@@ -161,6 +165,7 @@ pub(in crate::hook) async fn run(
         warnings: Vec::new(),
         leftovers: Vec::new(),
         are_leftovers_outdated: false,
+        has_backlog: false,
     };
 
     for warning in run.plan.warnings() {
@@ -267,6 +272,14 @@ impl Run {
         let mut is_stopping = false;
         let mut probe = self.probe.subscribe();
 
+        // The set ends its task when this function returns.
+        let mut asking = JoinSet::new();
+        let (found, mut whole_changes) = watch::channel(());
+        if self.plan.hook.wait.is_none() {
+            let (client, scope) = (Arc::clone(&self.client), to_progress(&self.plan).scope);
+            asking.spawn_local(watch_whole_changes(client, scope, feed.clone(), found));
+        }
+
         loop {
             // Look for leftovers only between changes. The search reads the files several times, so a
             // path that a change removes meanwhile would count as one that stays.
@@ -309,6 +322,7 @@ impl Run {
                     self.handle_feed(state);
                 }
                 Ok(()) = probe.changed() => self.schedule.mark_probed(Instant::now()),
+                Ok(()) = whole_changes.changed() => self.schedule.mark_whole(Instant::now()),
                 () = sleep_until(due), if due.is_some() => {}
                 _ = leftover_clock.tick(), if !self.leftovers.is_empty() => self.are_leftovers_outdated = true,
                 _ = clock.tick(), if is_idle => {
@@ -333,6 +347,7 @@ impl Run {
     }
 
     fn start_preparing(&mut self) {
+        self.has_backlog = false;
         let plan = Arc::clone(&self.plan);
         let claimed = self.claim_files();
         let probe = *self.probe.borrow();
@@ -422,6 +437,7 @@ impl Run {
                 self.signature.clone_from(&prepared.signature);
 
                 self.notify.update(name, |status| {
+                    status.has_backlog = self.has_backlog;
                     status.notices.is_pending = false;
                     status.is_outdated = prepared.is_outdated;
                     status.cluster.clone_from(&prepared.removals.cluster);
@@ -563,8 +579,19 @@ impl Run {
         } else if self.seen.version == 0 {
             self.schedule.mark_unknown(Instant::now());
         } else {
-            self.notify.update(name, |status| status.is_behind = true);
+            // A periodic read of idle keys raises only `version`, and leaves the hook up to date.
+            self.has_backlog |= state.permanent_version != self.seen.permanent_version
+                || state.expiring_version != self.seen.expiring_version;
+            self.notify.update(name, |status| {
+                status.is_behind = true;
+                status.has_backlog |= self.has_backlog;
+            });
             self.schedule.mark_changed(Instant::now());
+            if state.expiring_version != self.seen.expiring_version && self.plan.hook.wait.is_none()
+            {
+                let gap = choose_expiring_gap(&self.plan.hook.words);
+                self.schedule.mark_expiring(gap, Instant::now());
+            }
         }
 
         self.correct_confirmation(&state);

@@ -2,18 +2,27 @@
 //! time as a parameter.
 //!
 //! An event only marks the hook as changed. The hook acts once nothing has changed for `wait.min`,
-//! or after `wait.max` at the latest. A failed rendering is retried with exponential backoff, until
+//! or after `wait.max` at the latest. Unless the hook sets `wait`, a whole change and a change of
+//! an expiring key need no such delay. A failed rendering is retried with exponential backoff, until
 //! it succeeds or a new change arrives.
 
 use std::time::{Duration, Instant};
 
 use oxetcd_base::util::backoff::Backoff;
 use oxetcd_hookfile::schema::wait::Wait;
+use oxetcd_hookfile::unit_calls::list_called_units;
 
 /// The delay before the first retry. It doubles with each further retry.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
+
+/// The shortest time between two actions on expiring keys.
+const EXPIRING_GAP: Duration = Duration::from_secs(1);
+
+/// The same for a command that restarts a unit. systemd's default start limit allows five starts in
+/// 10 s, and only the setting `restart` resets that count.
+const RESTARTING_GAP: Duration = Duration::from_millis(2500);
 
 /// The debounce state of pending changes: when the first one arrived, and when to apply them.
 #[derive(Clone, Copy, Debug)]
@@ -35,6 +44,10 @@ struct Failed {
 pub(super) struct Schedule {
     wait: Wait,
     changed: Option<Changed>,
+    /// The time at which a pending change of an expiring key is due. Further changes do not delay it.
+    expiring_due: Option<Instant>,
+    /// The time at which the hook last began to act on an expiring key.
+    expiring_begun: Option<Instant>,
     failed: Option<Failed>,
 }
 
@@ -43,6 +56,8 @@ impl Schedule {
         Self {
             wait,
             changed: None,
+            expiring_due: None,
+            expiring_begun: None,
             failed: None,
         }
     }
@@ -52,6 +67,21 @@ impl Schedule {
         let first = self.changed.map_or(now, |changed| changed.first);
         let due = (now + self.wait.min).min(first + self.wait.max);
         self.changed = Some(Changed { first, due });
+    }
+
+    /// Records a change of an expiring key. The hook acts at once, but at most once in each `gap`.
+    pub(super) fn mark_expiring(&mut self, gap: Duration, now: Instant) {
+        let due = self
+            .expiring_begun
+            .map_or(now, |begun| now.max(begun + gap));
+        self.expiring_due.get_or_insert(due);
+    }
+
+    /// Ends the debounce delay of the pending changes, because they are known to be whole.
+    pub(super) fn mark_whole(&mut self, now: Instant) {
+        if self.changed.is_some() {
+            self.mark_unknown(now);
+        }
     }
 
     /// Schedules an immediate attempt to render the files. Used when the hook may have missed key
@@ -75,7 +105,10 @@ impl Schedule {
     pub(crate) fn due_at(&self) -> Option<Instant> {
         let changed = self.changed.map(|changed| changed.due);
         let retry = self.failed.as_ref().map(|failed| failed.retry_at);
-        changed.into_iter().chain(retry).min()
+        [changed, self.expiring_due, retry]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Returns whether the hook is due to render. If so, also resets the debounce state.
@@ -83,6 +116,9 @@ impl Schedule {
         let is_due = self.due_at().is_some_and(|due| due <= now);
         if is_due {
             self.changed = None;
+            if self.expiring_due.take().is_some() {
+                self.expiring_begun = Some(now);
+            }
         }
         is_due
     }
@@ -104,6 +140,16 @@ impl Schedule {
             retry_at: now + delay,
         });
         (tries, delay)
+    }
+}
+
+/// Returns the shortest time between two actions on expiring keys, for a hook with this command.
+pub(super) fn choose_expiring_gap(command: &[String]) -> Duration {
+    let restarted = list_called_units(&command.join(" "), |verb| verb.ends_with("restart"));
+    if restarted.is_empty() {
+        EXPIRING_GAP
+    } else {
+        RESTARTING_GAP
     }
 }
 
@@ -144,6 +190,34 @@ mod tests {
             now += SECOND;
         }
         assert_eq!(now, begin + 7 * SECOND);
+    }
+
+    #[test]
+    fn expiring_keys_are_acted_on_at_once_and_then_once_in_each_gap() {
+        let (mut schedule, begin) = schedule();
+        let mut actions = Vec::new();
+        for millis in (0..2500).step_by(50) {
+            let now = begin + Duration::from_millis(millis);
+            schedule.mark_expiring(SECOND, now);
+            // A plain write beside them delays no action.
+            schedule.mark_changed(now);
+            if schedule.begin(now) {
+                actions.push(millis);
+            }
+        }
+        assert_eq!(actions, [0, 1000, 2000]);
+        assert_eq!(schedule.due_at(), Some(begin + 3 * SECOND));
+    }
+
+    #[test]
+    fn a_whole_change_ends_the_delay_unless_it_is_already_rendered() {
+        let (mut schedule, begin) = schedule();
+        schedule.mark_changed(begin);
+        schedule.mark_whole(begin);
+        assert!(schedule.begin(begin));
+
+        schedule.mark_whole(begin);
+        assert_eq!(schedule.due_at(), None);
     }
 
     #[test]

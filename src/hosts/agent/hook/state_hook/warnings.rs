@@ -1,20 +1,21 @@
 //! Warnings about a state hook whose file is valid, but which will probably not do what its author meant.
 
-use crate::hook::output::link;
-use crate::hook::output::{self, NEW};
+use oxetcd_hookfile::schema::template::Check;
+
+use crate::hook::output::{self, link};
 use crate::hook::plan::state::{BALANCER_WARNING, FilePlan, StatePlan};
 use crate::hook::record::state_file::RenderRecord;
 
 impl StatePlan {
     /// Returns the warnings for `hook check`, and for the log when the hook starts.
     pub fn warnings(&self) -> Vec<String> {
-        let useless = self
-            .hook
-            .turn
-            .list_warnings(self.at_once.is_some(), self.verify.is_some());
+        let useless = self.hook.turn.list_warnings(
+            self.has_written_rollout(),
+            self.verify.is_some() || self.at_once.is_some(),
+        );
         let mut warnings: Vec<String> = useless.into_iter().map(String::from).collect();
 
-        if self.at_once.is_some() && self.follows_services() {
+        if self.has_written_rollout() && self.follows_services() {
             warnings.push(BALANCER_WARNING.to_owned());
         }
         if let Some(Err(missing)) = self.hook_check().map(|check| check.check())
@@ -25,7 +26,6 @@ impl StatePlan {
 
         for file in self.files.iter().filter(|file| file.is_file()) {
             warnings.extend(self.warn_of_paths(file));
-            warnings.extend(warn_of_missing_placeholder(file));
         }
         warnings.extend(self.suggest_hook_check());
         warnings
@@ -39,7 +39,6 @@ impl StatePlan {
     }
 
     fn warn_of_paths(&self, file: &FilePlan) -> Vec<String> {
-        let dest = file.dest.display();
         let mut warnings = Vec::from_iter(link::warn(&file.dest, file.mode));
 
         for place in file.list_places() {
@@ -49,15 +48,6 @@ impl StatePlan {
                 warnings.push(output::missing_directory(&place).to_string());
             }
         }
-
-        if let Some(source) = file.template_path()
-            && source.metadata().is_ok_and(|found| found.len() == 0)
-        {
-            warnings.push(format!(
-                "the template {} is empty, so {dest} will be empty too; if that is intended, use `inline: \"\"`",
-                source.display()
-            ));
-        }
         warnings
     }
 
@@ -66,23 +56,12 @@ impl StatePlan {
             return None;
         }
 
-        let checked = self.files.iter().find(|file| file.check.is_some())?;
+        let names_path = |file: &&FilePlan| file.check.as_ref().is_some_and(Check::names_path);
+        let checked = self.files.iter().find(names_path)?;
         Some(format!(
             "the check of {} cannot see the hook's other new files, and does not run when only they change; if the files depend on \
              each other, add a hook-level `check` beside `command`, which runs with all new files in place",
             checked.dest.display()
         ))
     }
-}
-
-fn warn_of_missing_placeholder(file: &FilePlan) -> Option<String> {
-    if file.check.as_ref()?.command(NEW).concat().contains(NEW) {
-        return None;
-    }
-
-    Some(format!(
-        "the check of {} has no {{{{path}}}}, so it probably tests the old file and not the new one; add {{{{path}}}}, or make it \
-         a hook-level `check` beside `command`, which runs with the new file in place",
-        file.dest.display()
-    ))
 }

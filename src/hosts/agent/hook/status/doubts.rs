@@ -4,12 +4,15 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{HookStatus, Statuses};
+use super::{HookStatus, Statuses, now};
 
 /// A kind of doubt: its name in the summary, and a test of whether a hook has it.
 type Kind = (&'static str, fn(&HookStatus) -> bool);
 
-const KINDS: [Kind; 6] = [
+const KINDS: [Kind; 7] = [
+    ("skipped changes", |hook| {
+        hook.skips.describe(now()).is_some()
+    }),
     ("a unit that is down", |hook| {
         !hook.list_down_units().is_empty()
     }),
@@ -68,6 +71,7 @@ impl HookStatus {
         ];
         doubts.extend(others.into_iter().flatten().cloned());
         doubts.extend(self.stray_process.iter().map(StrayProcess::to_string));
+        doubts.extend(self.skips.describe(now()));
         doubts
     }
 

@@ -4,14 +4,18 @@
 //! stored in the status files.
 //!
 //! - `notify` publishes the statuses, and `report` converts them for the cluster.
-//! - `step_log` and `tail` capture a hook's steps and their last output.
+//! - `step_log` and `tail` capture a hook's steps and their last output. `failure_file` keeps that of a failure.
+//! - `runs` keeps the recent runs of an event hook.
 //! - `hold` reports a hook that is paused because its cluster was replaced, and resumes it.
-//! - `doubts`, `source`, `units` and `unstarted` have the other parts of a status.
+//! - `doubts`, `skips`, `source`, `units` and `unstarted` have the other parts of a status.
 
 mod doubts;
+mod failure_file;
 pub(crate) mod hold;
 pub(crate) mod notify;
 mod report;
+mod runs;
+pub(crate) mod skips;
 mod source;
 pub(crate) mod step_log;
 pub(crate) mod tail;
@@ -27,14 +31,20 @@ use std::path::{Path, PathBuf};
 use oxetcd_base::util::plural::counted;
 use oxetcd_fleet::hook_keys::HookSource;
 use oxetcd_fleet::report::inputs::TemplateInputs;
+use oxetcd_fleet::report::restarts::RestartLog;
 use oxetcd_fleet::report::{
-    FollowerFacts, NOT_RUNNING, Notices, RemovedHook, StepFailure, UP_TO_DATE, is_control,
+    FAILING, FollowerFacts, HALTED, NOT_RUNNING, Notices, RemovedHook, STOPPED, StepFailure,
+    UP_TO_DATE, is_control, name_state,
 };
+use oxetcd_fleet::rollout::KeyScope;
 use oxetcd_fleet::rollout::progress::HookProgress;
 use oxetcd_system::host::procfs::read_stat;
 
 pub use self::doubts::StrayProcess;
+pub use self::failure_file::read_failure;
 pub use self::report::to_items;
+pub use self::runs::RunLog;
+use self::skips::Skips;
 pub use self::source::list_source_problems;
 pub use self::units::{HookUnits, refresh_units};
 pub use self::unstarted::list_unstarted;
@@ -87,7 +97,7 @@ pub struct HookStatus {
     /// The index up to which the hook has handled changes, or `None` until the hook first reaches
     /// the cluster.
     pub index: Option<u64>,
-    /// The ID of the cluster whose keys a state hook has last read.
+    /// The ID of the cluster whose keys the hook has last read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster: Option<String>,
     /// Whether the hook currently has no working watch on its keys, and so may be missing changes.
@@ -97,6 +107,9 @@ pub struct HookStatus {
     /// The time at which the hook lost access to its keys.
     #[serde(skip)]
     pub cut_off_since: Option<u64>,
+    /// The reason why the cluster has refused the hook's last request about its turn, if a retry would not help.
+    #[serde(skip)]
+    pub refused_turn: Option<String>,
     /// The warning to show if the hook's etcd user lacks read permission for some of the watched
     /// keys.
     pub unreadable: Option<String>,
@@ -135,6 +148,13 @@ pub struct HookStatus {
     /// that the hook does not look up to date before the error is reported.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub awaits_rendering: bool,
+    /// Whether the hook has received changes that it has not begun to apply.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_backlog: bool,
+    /// The number of keys for which an event hook's command has yet to succeed after a failure.
+    pub failing_keys: usize,
+    #[serde(skip_serializing_if = "Skips::is_empty")]
+    pub skips: Skips,
     /// The failure of the last attempt; none if it succeeded.
     pub failing: Option<Failing>,
     /// The details of why the hook has paused itself, if it has. A hook pauses if the cluster is
@@ -150,6 +170,9 @@ pub struct HookStatus {
     /// The reason why the hook is still waiting for its turn in a rollout.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub queued: Option<String>,
+    /// The reason why this host cannot take the turns that the hook implies.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lacks_turns: Option<String>,
     /// Whether a failure has stopped the hook (`on-failure: stop`). The hook starts again when its
     /// hook file changes or the hook service restarts.
     pub stopped: bool,
@@ -180,6 +203,15 @@ pub struct HookStatus {
     /// current obstacles, such as a lost connection. [`HookStatus::to_progress`] adds them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub progress: Option<HookProgress>,
+    /// The restarts of a state hook that takes no turns.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restarts: Option<RestartLog>,
+    /// The keys that an event hook watches.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub event_scope: Option<KeyScope>,
+    /// The recent runs of an event hook. Omitted from the status file, because they have command output.
+    #[serde(skip)]
+    pub runs: RunLog,
     /// The hook's last failure, including command output. Omitted from the status file, which is world-readable.
     #[serde(skip)]
     pub failure: Option<StepFailure>,
@@ -256,7 +288,7 @@ pub enum Condition {
     /// host.
     Halted,
     Queued,
-    /// The hook is running a command or rendering its templates.
+    /// The hook is running a command or rendering its templates, or is about to.
     Running,
     /// The hook is up to date, but lacks permission to read some of its keys.
     Partial,
@@ -270,10 +302,10 @@ impl Condition {
             Self::NotRunning => NOT_RUNNING,
             Self::Waiting => "waiting for the cluster",
             Self::Held => "held",
-            Self::Failing => "failing",
-            Self::Stopped => "stopped",
+            Self::Failing => FAILING,
+            Self::Stopped => STOPPED,
             Self::RolledBack => "rolled back",
-            Self::Halted => "halted",
+            Self::Halted => HALTED,
             Self::Queued => "waiting for its turn",
             Self::Running => "running",
             Self::Partial => "partly up to date",
@@ -319,6 +351,12 @@ impl HookStatus {
                 awaits_rendering: true,
                 is_cut_off: false,
                 ..
+            }
+            | Self {
+                has_backlog: true,
+                is_cut_off: false,
+                index: Some(_),
+                ..
             } => Condition::Running,
             Self { index: None, .. }
             | Self {
@@ -334,7 +372,16 @@ impl HookStatus {
 
     /// Returns whether the hook is busy rendering templates rather than running a command.
     fn is_rendering(&self) -> bool {
-        self.condition() == Condition::Running && self.running_since.is_none()
+        self.condition() == Condition::Running
+            && self.running_since.is_none()
+            && self.awaits_rendering
+    }
+
+    /// Returns whether the hook has changes to apply, and is waiting for more, as with `wait` or `debounce`.
+    pub(super) fn is_about_to_run(&self) -> bool {
+        self.condition() == Condition::Running
+            && self.running_since.is_none()
+            && !self.awaits_rendering
     }
 
     /// Returns whether the hook is within its startup grace period, and is waiting for its keys without an error.
@@ -391,16 +438,7 @@ impl HookStatus {
 
     pub(super) fn fail(&mut self, cause: String, now: u64) {
         self.failures += 1;
-
-        let before = self.failing.take();
-        let (tries, since) = before.map_or((0, now), |before| (before.tries, before.since));
-        let tries = tries + 1;
-        self.failing = Some(Failing {
-            cause,
-            tries,
-            since,
-            is_in_rollout: false,
-        });
+        self.failing = Some(Failing::after(self.failing.take(), cause, now));
     }
 
     /// Returns why the hook has not applied the current keys: a rollback, a halted rollout, or a wait for its turn.
@@ -417,6 +455,9 @@ impl HookStatus {
         if let Some(failing) = &self.failing {
             parts.push(failing.to_string());
         }
+        if self.failing_keys > 1 {
+            parts.push(format!("{} keys failing", self.failing_keys));
+        }
         parts.extend(
             self.find_follow_fault()
                 .map(|fault| format!("cannot follow its backends: {fault}")),
@@ -426,10 +467,18 @@ impl HookStatus {
         if self.is_rendering() {
             parts.push(String::from("rendering"));
         }
+        if self.is_about_to_run() {
+            parts.push(String::from("a change is pending"));
+        }
         if let Some(since) = self.running_since {
             parts.push(format!("running {} s", now.saturating_sub(since)));
         }
 
+        parts.extend(
+            self.lacks_turns
+                .iter()
+                .map(|reason| format!("takes no turns: {reason}")),
+        );
         parts.extend(self.unreadable.clone());
         parts.extend(
             self.list_doubts()
@@ -476,6 +525,19 @@ impl Hold {
     }
 }
 
+impl Failing {
+    /// Adds a failure at `now` to the series `before`, or begins a series.
+    pub(super) fn after(before: Option<Self>, cause: String, now: u64) -> Self {
+        let (tries, since) = before.map_or((0, now), |before| (before.tries, before.since));
+        Self {
+            cause,
+            tries: tries + 1,
+            since,
+            is_in_rollout: false,
+        }
+    }
+}
+
 impl std::fmt::Display for Failing {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}, {}", self.cause, counted(self.tries, "try", "tries"))
@@ -513,7 +575,7 @@ pub fn summarize(hooks: &Statuses, now: u64) -> String {
             continue;
         }
 
-        let mut part = format!("{} {} (", matching.len(), condition.name());
+        let mut part = format!("{} {} (", matching.len(), name_state(condition.name()));
         for (index, (name, hook)) in matching.iter().take(NAMED_MAX).enumerate() {
             let separator = if index == 0 { "" } else { "; " };
             let cause = hook.held.as_ref().map(Hold::describe);
@@ -541,6 +603,11 @@ pub fn summarize(hooks: &Statuses, now: u64) -> String {
     let rendering = hooks.values().filter(|hook| hook.is_rendering()).count();
     if rendering > 0 {
         parts.push(format!("{rendering} rendering"));
+    }
+
+    let pending = hooks.values().filter(|hook| hook.is_about_to_run()).count();
+    if pending > 0 {
+        parts.push(format!("{pending} about to run"));
     }
 
     for condition in [

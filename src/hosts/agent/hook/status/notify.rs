@@ -8,20 +8,24 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use sd_notify::NotifyState;
+use tokio::sync::watch;
 
+use oxetcd_base::util::pace::Pace;
 use oxetcd_base::util::tick::aligned_interval;
 use oxetcd_client::report::Publisher;
 use oxetcd_fleet::hook_keys::SOURCE_NAME;
+use oxetcd_fleet::report::restarts::RestartOrder;
 use oxetcd_fleet::report::{REMOVED_HOOKS_MAX, RemovedHook};
 use oxetcd_hookfile::schema::directory::PrintLine;
 use oxetcd_hookfile::schema::turn::ShowOutput;
 use oxetcd_system::host::atomic_file;
 
+use super::failure_file;
 use super::tail::OutputTail;
 use crate::hook::status::{self, Condition, EXTENSION, HookStatus, Statuses};
 
-/// The delay before an urgent status change is reported, so that a burst of changes shares one report.
-const URGENT_REPORT_DELAY: Duration = Duration::from_millis(20);
+/// The interval between reports while urgent changes keep coming, so that many of them share one report.
+const URGENT_REPORT_PAUSE: Duration = Duration::from_millis(20);
 
 /// The interval at which the hooks' status is reported if nothing urgent has changed.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
@@ -91,6 +95,14 @@ impl Notify {
     pub(crate) fn with_publisher(self, publisher: Publisher) -> Self {
         let publisher = Some(publisher);
         Self { publisher, ..self }
+    }
+
+    /// Returns a channel with the present orders of restarts, for all hooks. Without a daemon, it stays empty.
+    pub(crate) fn watch_orders(&self) -> watch::Receiver<Vec<RestartOrder>> {
+        match &self.publisher {
+            Some(publisher) => publisher.watch_orders(),
+            None => watch::channel(Vec::new()).1,
+        }
     }
 
     /// Writes a line about the hook `name` to the log.
@@ -251,12 +263,13 @@ impl Notify {
         let every = limit.map_or(REPORT_EVERY, |limit| REPORT_EVERY.min(limit / 2));
         let mut clock = aligned_interval(every.max(Duration::from_millis(1)));
         let mut keep_alive_due = Instant::now();
+        let mut pace = Pace::default();
         self.report_soon();
 
         loop {
             tokio::select! {
                 _ = clock.tick() => {}
-                () = self.urgent_change.notified() => tokio::time::sleep(URGENT_REPORT_DELAY).await,
+                () = self.urgent_change.notified() => {}
             }
 
             // This loop shares a thread with the hooks' key watches. If a watch blocks the thread,
@@ -268,6 +281,7 @@ impl Notify {
                 keep_alive_due = Instant::now() + limit / KEEP_ALIVES_MAX;
             }
             self.report();
+            pace.pause(URGENT_REPORT_PAUSE).await;
         }
     }
 
@@ -326,6 +340,7 @@ impl Notify {
             } else if let Some(status) = hooks.get(&name) {
                 write(&to_path(&name), status).is_ok()
             } else {
+                failure_file::update(&to_path(&name), None);
                 std::fs::remove_file(to_path(&name)).is_ok()
             };
             // If the status file was not written, try again with the next report. This is not an
@@ -378,6 +393,8 @@ impl Notify {
 }
 
 fn write(path: &Path, status: &HookStatus) -> io::Result<()> {
+    failure_file::update(path, Some(status));
+
     let text = serde_json::to_string(status)?;
     match atomic_file::write_unsynced(path, text.as_bytes(), 0o644) {
         Err(error) if atomic_file::is_full(&error) => {

@@ -49,6 +49,8 @@ pub fn to_items(hooks: &Statuses) -> Items {
             source: hook.source.clone(),
             follower: hook.to_follower(now()),
             progress: hook.to_progress(now()),
+            events: hook.to_events(now()),
+            restarts: hook.restarts.clone(),
             failure: hook.failure.clone(),
             notices,
             source_keys: hook.source_keys.clone(),
@@ -119,6 +121,8 @@ impl HookStatus {
             progress.inability = Some(condition.name().to_owned());
         } else if self.has_lost_keys(now) {
             progress.inability.clone_from(&self.cut_off_by);
+        } else if self.refused_turn.is_some() {
+            progress.inability.clone_from(&self.refused_turn);
         } else {
             return Some(progress);
         }
@@ -139,7 +143,7 @@ impl HookStatus {
         source
     }
 
-    fn has_lost_keys(&self, now: u64) -> bool {
+    pub(super) fn has_lost_keys(&self, now: u64) -> bool {
         self.cut_off_since
             .is_some_and(|since| now >= since + CUT_OFF_MAX)
     }

@@ -1,7 +1,7 @@
 //! Capture of a hook's steps and of their last output, for its host's report. The captured text has a
 //! site's secrets masked. All output still reaches this process's stdout and stderr unchanged.
 
-use std::io::{self, Write};
+use std::io;
 use std::process::Stdio;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -16,6 +16,7 @@ use oxetcd_fleet::masking::{LINE_BREAKS, Secrets};
 use oxetcd_fleet::report::{Activity, TurnStep};
 use oxetcd_fleet::rollout::OUTPUT_BYTES_MAX;
 use oxetcd_hookfile::schema::turn::ShowOutput;
+use oxetcd_system::host::log_queue::{self, Stream};
 
 use super::step_log::{StepLog, TrialStyle};
 use crate::hook::status;
@@ -201,19 +202,25 @@ impl OutputTail {
     pub(crate) async fn relay(
         &self,
         pipe: Option<impl AsyncRead + Unpin + TryInto<Stdio, Error = io::Error>>,
-        mut sink: impl Write + Into<Stdio>,
+        sink: Stream,
         mut has_ended: watch::Receiver<bool>,
     ) {
         let Some(mut pipe) = pipe else {
             return;
         };
 
+        let mut end = has_ended.clone();
         let copying = async {
             let mut buffer = vec![0; 1 << 16];
             while let Ok(count @ 1..) = pipe.read(&mut buffer).await {
                 self.push(&buffer[..count]);
-                // Ignore write errors, so that a closed log does not fail the command.
-                let _ = sink.write_all(&buffer[..count]).and_then(|()| sink.flush());
+                sink.write(&buffer[..count]);
+
+                // Let a stalled log hold up only a command that still has more to print.
+                tokio::select! {
+                    () = log_queue::wait_for_room() => {}
+                    _ = end.wait_for(|has_ended| *has_ended) => {}
+                }
                 tokio::task::yield_now().await;
             }
         };

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use oxetcd_fleet::rollout::advice::quote;
+use oxetcd_fleet::rollout::progress::DownUnit;
 use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_hookfile::schema::unit_action::to_unit_name;
 use oxetcd_hookfile::unit_calls::list_called_units;
@@ -77,6 +78,29 @@ impl HookUnits {
             warnings.extend(describe_failure(&state));
         }
         Ok(warnings)
+    }
+
+    /// Returns a unit of a hand-written hook that has crashed, or else one that is stopped.
+    pub(in crate::hook) async fn find_down(&self) -> Option<DownUnit> {
+        if self.is_of_site {
+            return None;
+        }
+
+        let mut stopped = None;
+        for name in self.controlled.iter().chain(&self.mentioned) {
+            let state = UnitState::read(name).await.ok()?;
+            let unit = DownUnit {
+                name: name.clone(),
+                has_crashed: describe_failure(&state).is_some(),
+            };
+            if unit.has_crashed {
+                return Some(unit);
+            }
+            if self.controlled.contains(name) && describe_absence(&state).is_some() {
+                stopped.get_or_insert(unit);
+            }
+        }
+        stopped
     }
 }
 

@@ -20,6 +20,11 @@ pub use writer::quote;
 /// settings in a confd resource file.
 pub const REMARKS_MAX: usize = 50;
 
+/// Returns whether a Jinja template is the result of a conversion.
+pub fn is_converted(template: &str) -> bool {
+    template.contains("set confd = confd_resource(")
+}
+
 /// A warning or error about a part of a confd configuration that could not be converted, or that
 /// behaves differently after conversion.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -159,8 +159,7 @@ fn a_macro_sees_an_outer_variable_that_it_only_slices() {
     }
 
     let released = render_with(text, LENIENT, &[], &[]).expect("it renders");
-    assert_eq!((released.text.as_str(), released.warnings.len()), ("0.", 1));
-    assert!(released.warnings[0].contains("outer variable `l`"));
+    assert_eq!((released.text.as_str(), released.warnings.len()), ("0.", 0));
 }
 
 #[test]

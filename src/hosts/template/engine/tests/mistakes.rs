@@ -1,6 +1,12 @@
 //! Type mistakes, the order of mappings, and unknown names.
 
-use super::{ANSIBLE, LENIENT, Options, Output, RenderError, STRICT, check, render_with};
+use oxetcd_base::api::Api;
+
+use super::{
+    ANSIBLE, LENIENT, Options, Output, RenderError, STRICT, check, render_tree, render_with,
+};
+use crate::watched::coverage::Coverage;
+use crate::watched::tree::Tree;
 
 /// Keys, and templates with what 0.3.0 renders from them.
 const CASES: &str = include_str!("../../../../../tests/data/templates/type-mistakes.txt");
@@ -26,20 +32,19 @@ fn render(text: &str, options: Options) -> Result<Output, RenderError> {
 }
 
 #[test]
-fn a_mistake_is_a_warning_or_with_strict_an_error() {
+fn a_mistake_is_an_error_unless_strict_is_off() {
     for [text, released, subject, remedy] in read_section("[mistakes]") {
         let output = render(text, LENIENT).expect(text);
         assert_eq!(output.text, released, "{text}");
-
-        let warning = output.warnings.first().expect(text);
-        assert!(warning.starts_with("t:2: "), "{text}: {warning}");
-        assert!(
-            warning.contains(subject) && warning.contains(remedy),
-            "{text}: {warning}"
-        );
+        assert_eq!(output.warnings, [""; 0], "{text}");
 
         let error = render(text, STRICT).expect_err(text);
-        assert_eq!(error.description, *warning, "{text}");
+        let message = &error.description;
+        assert!(message.starts_with("t:2: "), "{text}: {message}");
+        assert!(
+            message.contains(subject) && message.contains(remedy),
+            "{text}: {message}"
+        );
         assert!(error.is_type_mistake);
     }
 }
@@ -63,6 +68,43 @@ fn a_mapping_keeps_its_written_order() {
             assert_eq!(output.text, written, "{text}");
             assert_eq!(output.warnings, [""; 0], "{text}");
         }
+    }
+}
+
+#[test]
+fn equal_entries_are_ordered_by_name_or_as_written() {
+    let by_name = Options {
+        breaks_ties_by_name: true,
+        ..STRICT
+    };
+    for (expression, expected_by_name, expected_as_written) in [
+        (
+            "{'b': 1, 'a': 1} | dictsort(by='value') | map('first')",
+            "ab",
+            "ba",
+        ),
+        ("{'a': 1, 'A': 2} | dictsort | map('first')", "Aa", "aA"),
+        ("json('{\"a\": 1, \"A\": 2}') | sort", "Aa", "aA"),
+        (
+            "{'b': 1} | combine({'a': 1}) | dictsort(by='value') | map('first')",
+            "ba",
+            "ba",
+        ),
+        (
+            "[{'b': 1, 'a': 2}, {'b': 2, 'a': 1}] | sort | map(attribute='a')",
+            "12",
+            "21",
+        ),
+        (
+            "({'m': {'b': 1, 'a': 1}} | dictsort)[0][1] | list",
+            "ba",
+            "ba",
+        ),
+    ] {
+        let text = format!("{{{{ {expression} | join }}}}");
+        let render = |options| render(&text, options).expect(expression).text;
+        assert_eq!(render(by_name), expected_by_name, "{expression}");
+        assert_eq!(render(STRICT), expected_as_written, "{expression}");
     }
 }
 
@@ -121,8 +163,8 @@ fn keys_are_checked_in_the_syntax_of_ansible_too() {
 
 #[test]
 fn warnings_are_bounded_and_survive_an_error() {
-    let mistake = "{{ get('/s/workers') * 2 }}\n";
-    let count = |text: &str| render(text, LENIENT).expect(text).warnings.len();
+    let mistake = "{{ 1 if get('/s/tls') }}\n";
+    let count = |text: &str| render(text, STRICT).expect(text).warnings.len();
     assert_eq!(
         count(&format!(
             "{{% for _ in range(50) %}}{mistake}{{% endfor %}}"
@@ -131,7 +173,7 @@ fn warnings_are_bounded_and_survive_an_error() {
     );
     assert_eq!(count(&mistake.repeat(50)), 20);
 
-    let error = render(&format!("{mistake}{{{{ missing }}}}"), LENIENT).expect_err("undefined");
+    let error = render(&format!("{mistake}{{{{ missing }}}}"), STRICT).expect_err("undefined");
     assert_eq!(error.warnings.len(), 1);
     assert!(!error.is_type_mistake);
 }
@@ -149,7 +191,6 @@ fn the_adjacent_items_of_a_loop_need_strict() {
     let text = "{% for n in [1, 2] %}{{ loop.previtem | default('-') }}{% endfor %}";
     let output = render(text, LENIENT).expect(text);
     assert_eq!(output.text, "--");
-    assert!(output.warnings.concat().contains("`strict: true`"));
     assert_eq!(render(text, STRICT).expect(text).text, "-1");
 }
 
@@ -158,8 +199,9 @@ fn the_header_of_ansible_needs_its_syntax() {
     let text = "#jinja2: trim_blocks: True\na\n";
     let output = render_with(text, LENIENT, &[], &[]).expect("rendered");
     assert_eq!(output.text, text);
-    assert!(output.warnings.concat().contains("`syntax: ansible`"));
-    assert!(check("t", text, STRICT).is_err());
+
+    let error = check("t", text, STRICT).expect_err("a header");
+    assert!(error.description.contains("`syntax: ansible`"), "{error}");
 }
 
 #[test]
@@ -187,5 +229,24 @@ fn unknown_names_are_found_without_keys() {
 
     for [text, _] in read_section("[correct]") {
         assert_eq!(check("t", text, STRICT), Ok(Vec::new()), "{text}");
+    }
+}
+
+#[test]
+fn a_key_that_may_not_be_read_does_not_get_its_default() {
+    for (coverage, key, is_known) in [
+        (Coverage::Whole, "/s", true),
+        (Coverage::Prefix, "/s", false),
+        (Coverage::Prefix, "/s/a", true),
+        (Coverage::Below, "/s", false),
+        (Coverage::Own, "/s", true),
+        (Coverage::Own, "/s/a", false),
+    ] {
+        let mut tree = Tree::empty("/s", Api::V3, 1);
+        tree.coverage = coverage;
+
+        let text = format!("{{{{ get('{key}', 'default') }}}}");
+        let result = render_tree(&text, LENIENT, tree, &[]);
+        assert_eq!(result.is_ok(), is_known, "{coverage:?} {key}");
     }
 }

@@ -8,14 +8,17 @@ use super::*;
 const LENIENT: Options = Options {
     is_ansible: false,
     is_strict: false,
+    breaks_ties_by_name: false,
 };
 const STRICT: Options = Options {
     is_ansible: false,
     is_strict: true,
+    breaks_ties_by_name: false,
 };
 const ANSIBLE: Options = Options {
     is_ansible: true,
     is_strict: true,
+    breaks_ties_by_name: false,
 };
 
 /// Renders the template `t` of a hook for `/s`, on the host `w1`.

@@ -3,6 +3,7 @@
 //! v3 keys are split at `/`, so a node may have both a value and children. The tree adds a leading slash if a key lacks it.
 
 mod exact;
+mod expiring;
 mod pages;
 
 use std::collections::BTreeSet;
@@ -42,6 +43,10 @@ pub struct Tree {
     /// The highest `modified_index` in the v2 listing from which the tree was built. Used to detect
     /// a write between two reads of the same keys.
     pub modified: u64,
+    /// The number of events that have written or removed a permanent key since the listing.
+    pub permanent_changes: u64,
+    /// The number of other events since the listing, except those that only renew a key's value.
+    pub expiring_changes: u64,
     /// The id of the cluster from which the keys were listed.
     pub cluster: Option<String>,
     /// Whether the server that listed the keys is oxetcd rather than etcd. Used to recognize that
@@ -104,6 +109,8 @@ impl Tree {
             root: clean(root),
             parts: Vec::new(),
             modified: 0,
+            permanent_changes: 0,
+            expiring_changes: 0,
             api,
             is_relative: !root.starts_with('/'),
             index,
@@ -177,11 +184,10 @@ impl Tree {
         self.digest = OnceLock::new();
 
         let key = clean(&event.node.key);
-        let is_removal = matches!(
-            event.action.as_str(),
-            "delete" | "compareAndDelete" | "expire"
-        );
-        if !is_removal {
+        let value = event.node.value.as_deref().unwrap_or_default();
+        let written = (!is_removal(event)).then_some(value.as_bytes());
+        self.count_change(&key, written, self.is_permanent_change(event));
+        if !is_removal(event) {
             // Add missing parent directories, because the store creates them without events.
             for (end, _) in key.match_indices('/') {
                 if end >= self.root.len()
@@ -352,6 +358,11 @@ impl Tree {
                 }
 
                 if v3::is_within(subject, &kv.key) {
+                    let key = clean(&String::from_utf8_lossy(&kv.key));
+                    let was_permanent = self.is_permanent(&key);
+                    let is_permanent = value.is_some() && kv.lease == 0;
+                    let written = value.map(|value| &value[..]);
+                    self.count_change(&key, written, was_permanent || is_permanent);
                     self.write(&kv.key, value, kv.lease != 0, warnings);
                 }
                 self.index = to_index(kv.mod_revision);
@@ -434,6 +445,15 @@ impl Tree {
             return Err(NotWatched::Hidden(excerpt(&key), root.to_owned()));
         }
         Ok(key)
+    }
+
+    /// Returns whether the user's permissions hide the value of the normalized `key`, if it has one.
+    pub(crate) fn is_unreadable(&self, key: &str) -> bool {
+        self.parts().iter().any(|part| match part.coverage {
+            Coverage::Prefix | Coverage::Below => key == part.root,
+            Coverage::Own => key != part.root && is_within(key, &part.root),
+            Coverage::Whole | Coverage::Part => false,
+        })
     }
 
     /// Returns the node at `key`. The caller must first normalize `key` with [`clean`].
@@ -562,6 +582,13 @@ impl TreeNode {
     pub fn name(&self) -> &str {
         self.key.rsplit('/').next().unwrap_or_default()
     }
+}
+
+fn is_removal(event: &Event) -> bool {
+    matches!(
+        event.action.as_str(),
+        "delete" | "compareAndDelete" | "expire"
+    )
 }
 
 fn value_of(node: &Node) -> Option<Arc<str>> {

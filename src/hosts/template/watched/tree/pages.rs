@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use oxetcd_base::api::Api;
 
 use super::{Tree, TreeNode, depth};
+use crate::watched::coverage::Coverage;
 
 /// The target size of the keys and values that the rendering process fetches in one page. Larger
 /// pages need fewer round trips, but transfer more unused keys.
@@ -35,7 +36,7 @@ pub(crate) struct Pages<'t> {
 /// fetches keys one page at a time, and uses this table to choose the page.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct PageIndex {
-    roots: Vec<String>,
+    roots: Vec<(String, Coverage)>,
     api: Api,
     first_keys: Vec<String>,
 }
@@ -78,7 +79,8 @@ impl<'t> Pages<'t> {
     }
 
     pub(crate) fn to_index(&self) -> PageIndex {
-        let roots = self.tree.parts().iter().map(|part| part.root.clone());
+        let parts = self.tree.parts().iter();
+        let roots = parts.map(|part| (part.root.clone(), part.coverage));
         let first_keys = self.pages.iter().map(|page| page[0].key.to_string());
         PageIndex {
             roots: roots.collect(),
@@ -110,12 +112,15 @@ impl PageIndex {
     /// Returns the key tree for the child process that renders templates. The tree loads its keys
     /// lazily, by calling `fetch` to get each page of keys from the parent process.
     ///
-    /// The tree supports only the methods `watched`, `find`, `scan`, `children` and `below`.
+    /// The tree supports only the methods `watched`, `is_unreadable`, `find`, `scan`, `children` and `below`.
     pub(crate) fn into_tree(
         self,
         fetch: impl Fn(usize) -> Vec<u8> + Send + Sync + 'static,
     ) -> Tree {
-        let parts = self.roots.iter().map(|root| Tree::empty(root, self.api, 0));
+        let parts = self.roots.iter().map(|(root, coverage)| Tree {
+            coverage: *coverage,
+            ..Tree::empty(root, self.api, 0)
+        });
         let mut tree = Tree::join(parts.collect());
 
         let pages = self.first_keys.into_iter().map(|first_key| RemotePage {

@@ -9,14 +9,14 @@ use tonic::Code;
 
 use oxetcd_base::proto::{LeaseGrantRequest, LeaseRevokeRequest, RangeRequest};
 use oxetcd_base::util::plural::counted;
-use oxetcd_client::v3::{Error, is_etcd_3, prefix_end};
-use oxetcd_client::{Client, Request};
+use oxetcd_client::Client;
+use oxetcd_client::v3::{Error, prefix_end};
 use oxetcd_system::host::stderr;
 
 use super::order::{Sequence, find_queue};
 use super::put::{Outcome, put};
 use super::renewals::Renewals;
-use super::{Key, Keyspace, LEASE_CALLS_MAX, Lease, LeaseId, advise_gateway};
+use super::{Key, Keyspace, LEASE_CALLS_MAX, Lease, LeaseId};
 use crate::Exit;
 use crate::cluster::backup::dump::time_left;
 use crate::cluster::backup::retry::retry;
@@ -67,12 +67,9 @@ pub(crate) async fn check_target(
     let Some(error) = called.err().filter(|error| !error.is_permission_denied()) else {
         return Ok(());
     };
-    let version = client.send(&Request::page("/version")).await;
-    let is_etcd_3 = version.is_ok_and(|version| !version.is_oxetcd && is_etcd_3(&version.body));
-    let remedy = advise_gateway(&error, is_etcd_3).unwrap_or_default();
     let skip = can_skip.then_some("; to import only the tree, add --api v2");
     Err(Exit::refused(format!(
-        "nothing was imported: the file has v3 keys or leases, and the cluster does not take them: {error}{remedy}{}",
+        "nothing was imported: the file has v3 keys or leases, and the cluster does not take them: {error}{}",
         skip.unwrap_or_default()
     )))
 }

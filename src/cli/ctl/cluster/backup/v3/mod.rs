@@ -21,7 +21,6 @@ use serde::de::value::MapAccessDeserializer;
 use serde::de::{Error as _, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use oxetcd_client::v3::Error;
 use oxetcd_lifecycle::backup::Backup;
 
 use self::order::Order;
@@ -30,19 +29,6 @@ use crate::frame::notation::{format_lease, parse_lease, quote};
 
 /// The number of concurrent requests about leases.
 const LEASE_CALLS_MAX: usize = 32;
-
-/// Returns the remedy for an error that comes from the options of etcd's JSON gateway, to append to a message.
-pub(super) fn advise_gateway(error: &Error, is_etcd_3: bool) -> Option<&'static str> {
-    if is_etcd_3 && matches!(error, Error::NotServed(_)) {
-        return Some(
-            "; this needs etcd 3.4 or later with its JSON gateway: set enable-grpc-gateway to true, which is not the \
-             default with --config-file",
-        );
-    }
-    error.is_common_name_refused().then_some(
-        "; with authentication, etcd's gateway needs a client certificate without a common name, and a user with a password",
-    )
-}
 
 /// Keys at one revision, and leases.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -201,10 +201,6 @@ impl Resource {
                 self.mode.starts_with(|first| matches!(first, '1'..='9')),
                 "`mode` has no leading zero, so confd reads it as a decimal number",
             ),
-            (
-                !self.check_cmd.is_empty() && !self.check_cmd.contains(".src"),
-                "`check_cmd` does not name the new file, {{.src}}, so it checks the old one",
-            ),
         ];
 
         let others = others

@@ -150,7 +150,7 @@ impl Settings {
             ));
         }
 
-        connection.keep_complete_identity(api, remarks);
+        connection.keep_complete_identity(remarks);
         connection.keep_used_credentials(self.has_basic_auth, remarks);
         if connection.nodes.is_empty() {
             match api {
@@ -232,18 +232,12 @@ impl Connection {
     }
 
     /// Drops a certificate without a key, or a key without a certificate, as confd does.
-    fn keep_complete_identity(&mut self, api: Api, remarks: &mut Vec<Remark>) {
+    fn keep_complete_identity(&mut self, remarks: &mut Vec<Remark>) {
         if self.cert_file.is_empty() != self.key_file.is_empty() {
             self.cert_file.clear();
             self.key_file.clear();
             remarks.push(Remark::note(
                 "confd uses `client_cert` and `client_key` only together; left out",
-            ));
-        }
-
-        if api == Api::V3 && !self.cert_file.is_empty() {
-            remarks.push(Remark::note(
-                "hooks use etcd's JSON gateway; with access control, it needs a password, and refuses a `client_cert` that has a common name",
             ));
         }
     }

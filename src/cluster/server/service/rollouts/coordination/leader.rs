@@ -6,11 +6,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{Mutex, Notify};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 use tracing::error;
 
 use oxetcd_base::access::Author;
 use oxetcd_base::cluster::Refusal;
+use oxetcd_base::util::pace::Pace;
 use oxetcd_base::util::tick::{next_tick, wait_for_tick};
 use oxetcd_fleet::rollout::state::FleetState;
 use oxetcd_fleet::rollout::{self, Change, FleetRequest, RolloutStep};
@@ -40,7 +41,7 @@ const IDLE_TICK_INTERVAL: Duration = Duration::from_secs(1);
 /// of keys. It bounds the cost of a stream of such changes.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The minimum interval between ticks, so that a burst of reports is handled in one tick.
+/// The interval between ticks while reports keep changing, so that many of them share one tick.
 const TICK_PAUSE: Duration = Duration::from_millis(25);
 
 /// The share of each host in a longer `TICK_PAUSE`. A tick examines every host, so this keeps the
@@ -107,6 +108,7 @@ impl LeaderCoordinator {
         let mut tick_due = next_tick(IDLE_TICK_INTERVAL);
         let mut gathering_due = next_tick(BUSY_TICK_INTERVAL);
         let mut last_term = None;
+        let mut pace = Pace::default();
 
         loop {
             // Wake up early when a host's report changes, because the change may allow the next
@@ -144,7 +146,8 @@ impl LeaderCoordinator {
             {
                 error!(reason, "rollouts, drains and reboots suspended");
             }
-            sleep(to_tick_pause(self.reports.list_heard().len())).await;
+            let hosts = self.reports.list_heard().len();
+            pace.pause(to_tick_pause(hosts)).await;
         }
     }
 

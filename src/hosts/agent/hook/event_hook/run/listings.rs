@@ -14,6 +14,7 @@ use crate::hook::event_hook::relist::{Listing, Selection};
 use crate::hook::keys::read_error::ReadError;
 use crate::hook::plan::Plan;
 use crate::hook::status::notify::{EXEC_WATCH, Notify};
+use crate::hook::status::skips::SkipCause;
 
 impl Run {
     /// Starts the watch, and queues any initial changes. Resumes from the saved progress in
@@ -112,6 +113,9 @@ impl Run {
             self.ledger.apply(&KeyUpdate::Deleted(key));
         }
         self.saver.request_rewrite();
+
+        self.failing_keys.retain_marked(&self.ledger);
+        self.show_failures();
     }
 
     /// Returns whether to skip v3 keys that contain a NUL byte. An environment variable cannot hold
@@ -133,8 +137,8 @@ impl Run {
         self.lookout.set_coverage(listing.coverage);
     }
 
-    /// Queues the changes that the watch skipped while the hook lacked read permission. Finds them
-    /// by comparing `listing` with the key versions that the hook has already handled.
+    /// Queues the changes that the watch skipped while the hook lacked read permission, and those that
+    /// have failed. Finds them by comparing `listing` with the key versions that the hook has already handled.
     pub(super) fn audit(&mut self, listing: Result<Listing, ReadError>) {
         self.needs_audit = false;
         let handled = self.ledger.handled();
@@ -185,12 +189,18 @@ impl Run {
             return self.resume();
         };
 
+        let is_same_store = !self.is_in_another_cluster() && listing.index >= self.ledger.taken();
         self.note_store(&mut listing);
         if self.plan.subject.api == Api::V3 && !exempts_ahead {
             // A v3 listing can be from a past revision, so the hook might already have handled
             // newer changes. Run the command for those changes again, so that it sees the newest
             // values last.
             self.ledger.forget_ahead();
+        }
+
+        // Warn only if keys have changed during the gap, because an idle hook misses nothing in one.
+        if is_same_store && listing.differs_from(self.ledger.known()) {
+            self.note_skip(SkipCause::History);
         }
 
         self.enqueue_listing(&listing, Selection::Changed, events);

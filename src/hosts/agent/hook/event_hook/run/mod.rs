@@ -4,7 +4,10 @@
 //! - `queue` schedules the commands.
 //! - `ledger` tracks the handled changes.
 
+mod commands;
+mod corrections;
 mod listings;
+mod results;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
@@ -18,22 +21,23 @@ use tokio::task::{JoinError, JoinSet};
 use oxetcd_base::cluster::Address;
 use oxetcd_base::util::backoff::jitter;
 use oxetcd_client::Client;
+use oxetcd_client::watch::Change;
 use oxetcd_fleet::report::READ_DENIED;
 use oxetcd_hookfile::schema::directory::PrintLine;
 use oxetcd_template::watched::v3::Warnings;
 
+use self::commands::Ended;
 use super::catch_up;
 use super::changes::Batch;
-use super::ledger::{KeyUpdate, Ledger};
-use super::queue::{Completion, Item, Queue};
+use super::failures::FailingKeys;
+use super::ledger::Ledger;
+use super::queue::{Item, Queue};
 use super::saver::Saver;
 use super::state::{self, EventStateFile, Loaded};
 use crate::hook::keys::lookout::Lookout;
 use crate::hook::keys::read_error::ReadError;
 use crate::hook::keys::watch::{Update, Watch};
-use crate::hook::plan::{OnFailure, Plan};
-use crate::hook::process::command::{self, Input, Outcome};
-use crate::hook::process::environment;
+use crate::hook::plan::Plan;
 use crate::hook::process::shutdown::Stage;
 use crate::hook::record::error::StateError;
 use crate::hook::sleep_until;
@@ -80,14 +84,19 @@ struct Run {
     source: Source,
     /// The received changes that are waiting for room in the queue.
     backlog: VecDeque<Item>,
-    running: JoinSet<(String, Outcome)>,
+    running: JoinSet<Ended>,
+    failing_keys: FailingKeys,
+    /// The search for corrections among the changes that wait behind a failing one.
+    corrections: JoinSet<Vec<Arc<Change>>>,
+    /// The time at which the hook has last looked for a request of `hook retry`.
+    retry_checked_at: Instant,
     /// The code to exit with. Once it is set, no more commands start.
     exit_code: Option<u8>,
     /// Whether the hook read all its keys just before starting the current watch. If so, it need
     /// not reread them to find missed changes.
     has_listed: bool,
     /// Whether to reread the keys and compare them with the versions already handled. This finds
-    /// changes that the watch skipped while the hook lacked read permission.
+    /// changes that the watch skipped while the hook lacked read permission, and those that have failed.
     needs_audit: bool,
     /// Whether the last check for missed changes is still valid, so that the keys need not be
     /// reread. Reset whenever the watch might have skipped events.
@@ -123,6 +132,11 @@ pub(crate) async fn run(
         None => (None, None),
     };
 
+    let failing_keys = ledger
+        .as_ref()
+        .map(|ledger| FailingKeys::restore(ledger, status::now()))
+        .unwrap_or_default();
+
     let mut run = Run {
         lookout: Lookout::start(
             plan.name.as_deref(),
@@ -131,7 +145,7 @@ pub(crate) async fn run(
             &notify,
         ),
         omitted: BTreeSet::new(),
-        queue: Queue::new(plan.rules),
+        queue: Queue::new(plan.rules, plan.subject.api),
         saver: Saver::new(plan.subject.clone(), state),
         plan,
         client,
@@ -141,6 +155,9 @@ pub(crate) async fn run(
         source: Source::Relist(None),
         backlog: VecDeque::new(),
         running: JoinSet::new(),
+        failing_keys,
+        corrections: JoinSet::new(),
+        retry_checked_at: Instant::now(),
         exit_code: None,
         has_listed: false,
         needs_audit: false,
@@ -160,6 +177,7 @@ pub(crate) async fn run(
 
     run.notify.mark_started(run.hook_name());
     run.update_status(|status| status.is_cut_off = true);
+    run.show_failures();
     run.run_until_stopped(stage).await
 }
 
@@ -198,6 +216,7 @@ impl Run {
         loop {
             self.lookout.set_empty(self.seems_empty());
             self.start_due();
+            self.show_backlog();
             self.saver.start(&self.ledger);
             if let Some(code) = self.exit_code
                 && self.running.is_empty()
@@ -207,7 +226,8 @@ impl Run {
                 return Ok(code);
             }
 
-            let due = self.queue.due_at(Instant::now());
+            let due = self.queue.due_at();
+            let retry_check = self.find_retry_check();
             let accepts_events = self.accepts_events();
             let oldest = match self.source {
                 Source::Relist(oldest) => oldest,
@@ -234,6 +254,13 @@ impl Run {
                     }
                 }
                 () = sleep_until(due), if self.exit_code.is_none() => {}
+                () = sleep_until(retry_check) => {
+                    self.check_retry_request();
+                    self.seek_corrections();
+                }
+                Some(found) = self.corrections.join_next() => {
+                    self.apply_corrections(&found.unwrap_or_default());
+                }
                 _ = stage.wait_for(|stage| *stage >= Stage::Stopping), if self.exit_code.is_none() => {
                     self.exit_code = Some(0);
                 }
@@ -255,32 +282,20 @@ impl Run {
         }
 
         while let Some(job) = self.queue.start(Instant::now()) {
-            let variables = environment::variables(&job.change, self.plan.subject.api);
-            if job.failures == 0 {
-                for (name, reason) in &variables.left_out {
-                    self.print(&format!("{}: {name} not set: {reason}", job.key));
-                }
-            }
+            self.start_command(job);
+        }
+    }
 
-            let spec = Arc::clone(&self.plan.spec);
-            let stage = self.stage.clone();
-            let context = self.plan.name.as_deref();
-            let context = context.map(|name| environment::hook_variables(name, &self.client));
-            let input = Input {
-                context: context.unwrap_or_default(),
-                variables,
-                stdin: spec.json.then(|| job.change.json.clone()),
-                tail: None,
-                unit: None,
-            };
-
-            self.running.spawn(async move {
-                let outcome = command::run(spec, input, stage).await;
-                (job.key, outcome)
-            });
-            self.update_status(|status| {
-                status.running_since.get_or_insert_with(status::now);
-            });
+    /// Shows in the status whether changes are waiting for their command.
+    fn show_backlog(&self) {
+        let has_backlog = self.queue.has_waiting()
+            || !self.backlog.is_empty()
+            || matches!(self.source, Source::Relist(_));
+        if self
+            .notify
+            .holds(self.hook_name(), |status| status.has_backlog != has_backlog)
+        {
+            self.update_status(|status| status.has_backlog = has_backlog);
         }
     }
 
@@ -411,77 +426,7 @@ impl Run {
     }
 
     fn watch_from(&mut self, since: u64) {
-        self.source = Source::Watch(Watch::since(&self.client, &self.plan.subject, since));
-    }
-
-    fn handle_exit(&mut self, ended: Result<(String, Outcome), JoinError>) {
-        let (key, outcome) = match ended {
-            Ok(ended) => ended,
-            Err(error) => {
-                // Exit, because this is a bug: command tasks should never panic or be aborted.
-                self.print(&format!("task of a command failed: {error}"));
-                self.exit_code = Some(1);
-                return;
-            }
-        };
-
-        let name = self.plan.spec.name();
-        if outcome == Outcome::Stopped {
-            self.print(&format!("{key}: {name} {outcome}"));
-            return;
-        }
-
-        self.note_outcome(&outcome);
-        match self
-            .queue
-            .complete(&key, outcome.is_success(), Instant::now())
-        {
-            Completion::Handled(items) => self.mark_handled(key, &items),
-            Completion::Retry(delay) => {
-                let seconds = delay.as_secs();
-                self.print(&format!("{key}: {name} {outcome}; retrying in {seconds} s"));
-            }
-            Completion::Failed(items) => self.handle_failure(key, &items, &outcome),
-        }
-    }
-
-    fn handle_failure(&mut self, key: String, items: &[Item], outcome: &Outcome) {
-        let has_exited = matches!(outcome, Outcome::Exited(_));
-        if !has_exited || self.plan.prints_codes {
-            self.print(&format!("{key}: {} {outcome}", self.plan.spec.name()));
-        }
-
-        let was_started = !matches!(outcome, Outcome::NotStarted { .. });
-        match self.plan.on_failure {
-            OnFailure::Stop => self.exit_code = Some(outcome.code()),
-            OnFailure::Unset if !was_started => self.exit_code = Some(1),
-            OnFailure::Unset | OnFailure::Continue => self.mark_handled(key, items),
-        }
-    }
-
-    fn mark_handled(&mut self, key: String, items: &[Item]) {
-        let mut lines = String::new();
-        for item in items {
-            let update = KeyUpdate::from_change(&item.change, self.plan.subject.api);
-            self.ledger.complete(item.position, &update);
-            lines.push_str(&state::format_change(item.position, &update, &self.ledger));
-            if let Some(place) = item.place
-                && self.ledger.add_place(item.position, place)
-            {
-                lines.push_str(&state::format_place(item.position, place));
-            }
-            if let Some(parent) = self.ledger.unknown_parent(&item.change, &self.plan.subject) {
-                self.ledger.apply(&parent);
-                lines.push_str(&state::format_change(item.position, &parent, &self.ledger));
-            }
-        }
-
-        if self.saver.is_off() {
-            self.queue.settle(&key);
-        } else {
-            self.saver.add(&lines, Some(key));
-        }
-        self.update_status(|_| {});
+        self.source = Source::Watch(Watch::exact_since(&self.client, &self.plan.subject, since));
     }
 
     fn handle_saved(&mut self, saved: std::io::Result<Vec<String>>) {
@@ -499,25 +444,11 @@ impl Run {
         }
     }
 
-    fn note_outcome(&self, outcome: &Outcome) {
-        let now = status::now();
-        let is_idle = self.running.is_empty();
-        self.update_status(|status| {
-            if outcome.is_success() {
-                status.succeed(now);
-            } else {
-                status.fail(outcome.summary(), now);
-            }
-            if is_idle {
-                status.running_since = None;
-            }
-        });
-    }
-
     fn update_status(&self, change: impl FnOnce(&mut HookStatus)) {
         self.notify.update(self.hook_name(), |status| {
             status.key = self.plan.subject.label();
-            status.index = Some(self.ledger.handled());
+            status.cluster = self.ledger.cluster().map(str::to_owned);
+            status.note_handled(self.ledger.handled());
             change(status);
         });
     }

@@ -226,6 +226,7 @@ impl Applier {
 
         for dest in digests.keys() {
             self.log(&format!("wrote {} for other backends", dest.display()));
+            self.record.writes.forget(dest);
         }
         self.record.files.extend(digests);
         Ok(())

@@ -19,6 +19,7 @@ use super::contact::ContactWatch;
 use super::observer::ServiceObserver;
 use super::process::TurnProcess;
 use super::runner::CommandRunner;
+use super::survival::SurvivalWatch;
 use super::verify::verify;
 use super::{Applier, ApplyError};
 use crate::announce::withhold::Selection;
@@ -52,6 +53,10 @@ pub(crate) struct TrialTerms {
     pub(crate) is_cut_off: bool,
     /// The time for which `verify` must keep passing.
     pub(crate) hold: Duration,
+    /// Whether earlier attempts have used up the time for `verify`, so that newer files fail the turn.
+    pub(crate) is_overdue: bool,
+    /// The digest of the expiring keys in this turn's files, if newer ones end its hold.
+    pub(crate) expiring: Option<String>,
     /// Whether the command needs the host-wide lock that keeps the commands of different rollouts
     /// from overlapping.
     pub(crate) is_exclusive: bool,
@@ -79,6 +84,9 @@ pub(crate) struct Activation {
     observer: ServiceObserver,
     pub(crate) contact: ContactWatch,
     health: HealthTracker,
+    survival: SurvivalWatch,
+    /// The time at which the turn first waited for its hold or for its services.
+    pub(crate) holding_since: Option<Instant>,
     /// Whether the hold has begun. It begins again after a failure during a cluster outage.
     has_begun_hold: bool,
     process: TurnProcess,
@@ -179,7 +187,24 @@ impl Activation {
         if self.turn.has_run_command() {
             observed.arrival = self.observer.observe_arrivals(self.turn.phase()).await;
         }
+        if self.turn.phase() == TurnPhase::Returning {
+            self.holding_since.get_or_insert_with(Instant::now);
+            if !self.terms.hold.is_zero() && self.has_newer_expiring_keys() {
+                return TurnAction::End(TurnEnd::Superseded);
+            }
+        }
         self.turn.next(&observed, Instant::now())
+    }
+
+    fn has_newer_expiring_keys(&self) -> bool {
+        let (Some(own), Some((renderings, _))) = (&self.terms.expiring, &self.terms.renderings)
+        else {
+            return false;
+        };
+
+        let latest = renderings.borrow();
+        let release = latest.as_ref().and_then(|latest| latest.release.as_ref());
+        self.has_newer_files && release.is_some_and(|release| release.digests.expiring != *own)
     }
 
     fn look_for_newer_files(&mut self, plan: &StatePlan, record: &RenderRecord) {
@@ -278,6 +303,8 @@ impl Applier {
             observer,
             contact: ContactWatch::Off,
             health: HealthTracker::default(),
+            survival: SurvivalWatch::default(),
+            holding_since: None,
             has_begun_hold: false,
             process: TurnProcess::idle(),
             lock: None,
@@ -515,6 +542,14 @@ impl Applier {
                 return Err(error);
             }
 
+            if activation.is_after_command()
+                && !activation.terms.hold.is_zero()
+                && let Err(error) = Box::pin(activation.survival.poll(&self.plan)).await
+            {
+                activation.process.terminate().await;
+                return Err(error);
+            }
+
             Box::pin(self.run_site_steps(activation)).await?;
             let action = activation.decide(self).await;
             self.log_delay(activation);
@@ -602,6 +637,11 @@ impl Applier {
                 Ok(())
             }
             TurnEnd::Postponed(reason) => Err(ApplyError::Postponed(reason)),
+            TurnEnd::Superseded
+                if activation.terms.is_overdue && activation.holding_since.is_none() =>
+            {
+                Err(ApplyError::Verify(limit, outcome))
+            }
             TurnEnd::Superseded => Err(ApplyError::Superseded),
             TurnEnd::CommandFailed => Err(ApplyError::Command(self.plan.spec.name(), outcome)),
             TurnEnd::VerifyFailed => Err(ApplyError::Verify(limit, outcome)),

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 
 use oxetcd_client::Client;
+use oxetcd_fleet::rollout::progress::DownUnit;
 use oxetcd_fleet::rollout::state::FollowerName;
 use oxetcd_hookfile::schema::directory::PrintLine;
 use oxetcd_hookfile::site::find_announcer;
@@ -31,10 +32,12 @@ use crate::hook::record::backup;
 use crate::hook::record::good::FileSet;
 use crate::hook::record::lock_file::Lock;
 use crate::hook::record::owned::OwnedPaths;
+use crate::hook::record::release::Release;
 use crate::hook::record::state_file::{RecordFile, RenderRecord};
 use crate::hook::record::unchecked::{UncheckedFiles, install_all};
 use crate::hook::render::balancer_inputs::BalancerInputs;
 use crate::hook::render::prepare::Prepared;
+use crate::hook::status::HookUnits;
 use crate::hook::status::tail::OutputTail;
 
 /// The owner of a hook's state file, which changes the host and records each change there. It lives
@@ -49,11 +52,17 @@ pub(crate) struct Applier {
     pub(crate) print: PrintLine,
     pub(crate) runner: CommandRunner,
     pub(crate) good: GoodFiles,
+    /// The release of the last good files, if it is in memory.
+    pub(crate) release: Option<Arc<Release>>,
     pub(crate) lease: ServiceLease,
     /// The failing hook that has postponed the trial, because it did not confirm a withdrawal.
     pub(crate) postponed_by: Option<FollowerName>,
     /// The state of following, if the hook lists the instances of a site's services.
     pub(crate) balancer: Option<Balancer>,
+    /// The store index of the last keys for which a hand-written hook may have written a file or run its command.
+    pub(crate) acted_at: u64,
+    /// A unit of the hook that did not run after that action.
+    pub(crate) down_unit: Option<DownUnit>,
 }
 
 /// A change whose new files are ready to be installed. They have been written beside the old files,
@@ -78,6 +87,7 @@ pub(crate) struct StagedChange {
     /// Hand-written announcers are no part of the service.
     alters_service: bool,
     pub(crate) inputs: Option<Arc<BalancerInputs>>,
+    pub(crate) release: Option<Arc<Release>>,
     /// Whether the hook's command runs even if no file or key has changed.
     pub(crate) is_forced: bool,
     /// Whether the command runs for files and settings that have passed before, as in a restart.
@@ -185,10 +195,13 @@ impl Applier {
             plan,
             client,
             file: Arc::new(file),
+            acted_at: record.index,
+            down_unit: None,
             record,
             stage,
             print,
             good: GoodFiles::default(),
+            release: None,
             lease: ServiceLease::default(),
             postponed_by: None,
             balancer: None,
@@ -210,6 +223,7 @@ impl Applier {
             is_partial,
             removals,
             inputs,
+            release,
             ..
         } = prepared;
 
@@ -258,6 +272,7 @@ impl Applier {
             lines: lines.collect(),
             alters_service: has_key_changes || self.alters_service(&changed, &new),
             inputs,
+            release,
             obsolete_units: self.list_obsolete_units(&pruned, &restored, &changed),
             index,
             tree,
@@ -359,7 +374,8 @@ impl Applier {
 
         Box::pin(unload_pruned(&change.pruned)).await;
 
-        self.record.files = std::mem::take(&mut change.digests);
+        self.record
+            .replace_files(std::mem::take(&mut change.digests), change.index);
         self.note_installed(Installed::OnTrial(change.inputs.clone()));
         Ok(())
     }
@@ -390,6 +406,9 @@ impl Applier {
         let before = self.record.clone();
         self.record.forget_replaced(&change.digests);
         self.record.is_command_pending |= change.needs_command();
+        if self.has_other_expiring_keys(change) {
+            self.record.unsettle_expiring_keys();
+        }
         if !change.is_forced && change.lines.is_empty() {
             return writing.await;
         }
@@ -418,6 +437,14 @@ impl Applier {
     pub(crate) async fn finish(&mut self, mut change: StagedChange) -> Result<(), ApplyError> {
         change.wait_until_durable().await?;
 
+        if self.record.is_command_pending || change.has_new_content() {
+            self.acted_at = change.index;
+            let units = HookUnits::of(&self.plan.hook);
+            self.down_unit = Box::pin(units.find_down()).await;
+        } else if self.record.has_other_history(&self.client, change.index) {
+            self.acted_at = 0;
+        }
+
         if self.plan.is_service() || !self.record.site.is_empty() {
             self.record.pass_in_site(&self.plan, &self.client, &change);
 
@@ -428,6 +455,10 @@ impl Applier {
 
             let saving = self.on_disk(move |plan, _| BalancerInputs::save(plan, inputs.as_deref()));
             self.warn_on_error(saving.await);
+        }
+
+        if let Some(release) = change.release.take() {
+            self.keep_release(release).await;
         }
 
         let cluster = self
@@ -453,6 +484,7 @@ impl Applier {
         self.record
             .files
             .retain(|dest, _| !change.pruned.contains(dest));
+        self.record.confirm_writes();
         self.record.end_command();
         self.save().await?;
 
@@ -464,6 +496,34 @@ impl Applier {
             OwnedPaths::update(plan, |owned| owned.finish(record)).map(drop)
         })
         .await
+    }
+
+    /// Returns whether `change` is rendered from other expiring keys than the last good files.
+    pub(super) fn has_other_expiring_keys(&self, change: &StagedChange) -> bool {
+        let inputs = self.record.inputs.as_ref().zip(change.release.as_ref());
+        inputs.is_some_and(|(passed, new)| passed.expiring != new.digests.expiring)
+    }
+
+    /// Records the release that has passed, and saves it if the hook has ever had expiring keys.
+    pub(crate) async fn keep_release(&mut self, release: Arc<Release>) {
+        let known = self.record.inputs.replace(release.digests.clone());
+        let is_known = known.is_some_and(|known| known.has_release_of(&release.digests));
+        self.record.templates.clone_from(&release.templates);
+        self.release = Some(Arc::clone(&release));
+
+        let is_due = if self.plan.release_path().exists() {
+            !is_known
+        } else {
+            !release.digests.expiring.is_empty()
+        };
+        if is_due {
+            let saving = self.on_disk(move |plan, _| {
+                release
+                    .save(plan)
+                    .map_err(|error| WriteError::new(&plan.release_path(), error))
+            });
+            self.warn_on_error(saving.await);
+        }
     }
 
     /// Prevents a hook that uses the wrong API (v2 or v3) from overwriting another program's file

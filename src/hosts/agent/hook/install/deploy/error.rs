@@ -92,15 +92,13 @@ impl ApplyError {
     pub(crate) fn summary(&self) -> String {
         match self {
             Self::Prepare(error) if matches!(**error, PrepareError::Claim(_)) => error.to_string(),
-            Self::Prepare(error) if matches!(**error, PrepareError::MissingKey(_)) => {
-                String::from("template not rendered: its source-key has no value")
-            }
             Self::Prepare(error) if matches!(**error, PrepareError::Copy(_)) => {
                 String::from("keys not copied")
             }
-            Self::Prepare(error) => match error.fail_message() {
-                Some(message) => format!("template: {message}"),
-                None => String::from("template not rendered"),
+            Self::Prepare(error) => match (error.fail_message(), error.describe_kind()) {
+                (Some(message), _) => format!("template: {message}"),
+                (None, Some(kind)) => format!("template not rendered: {kind}"),
+                (None, None) => String::from("template not rendered"),
             },
 
             Self::Write(error) => format!("file not written: {error}"),

@@ -1,11 +1,15 @@
-//! Checks new files. A template's check runs before its file is installed, and the hook's check runs with all files in place.
+//! Checks new files. A check with `{{path}}` runs before its file is installed. Every other check
+//! runs with all files in place.
 
+use std::path::Path;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
 use oxetcd_base::util::digest::digest;
 use oxetcd_fleet::report::TurnStep;
+use oxetcd_hookfile::schema::script::to_shell_text;
+use oxetcd_hookfile::schema::template::Check;
 
 use super::{Applier, ApplyError, StagedChange, in_thread};
 use crate::hook::output::{NewFile, write_new};
@@ -26,7 +30,7 @@ const LOCK_WAIT_MAX: Duration = Duration::from_secs(10);
 const RELOAD_GRACE: Duration = Duration::from_secs(1);
 
 impl Applier {
-    /// Validates each file in `new` with its template's `check` command, if the template has one.
+    /// Validates each file in `new` with its `check`, if that has `{{path}}`.
     pub(crate) async fn check_each(&self, new: &[NewFile]) -> Result<(), ApplyError> {
         for file in new {
             let plan = self.plan.find_exact_item(&file.dest);
@@ -38,13 +42,13 @@ impl Applier {
             else {
                 continue;
             };
+            if !check.names_path() {
+                continue;
+            }
 
             let failed = |error| ApplyError::Write(file.error(error));
             let checked = file.begin_check(check_dir.as_deref()).map_err(failed)?;
-            let words = check.command(&checked.path.to_string_lossy());
-            if let Err(outcome) = self.run_check(self.plan.spec.with_words(&words)).await {
-                return Err(ApplyError::Check(file.dest.display().to_string(), outcome));
-            }
+            self.check_file(&file.dest, check, &checked.path).await?;
             file.end_check(checked).map_err(failed)?;
         }
         Ok(())
@@ -74,20 +78,39 @@ impl Applier {
         Ok(change)
     }
 
-    /// Runs the hook's `check`, if it has one, against the files already on disk.
+    /// Runs the `check` of the file `dest` on `path`.
+    async fn check_file(&self, dest: &Path, check: &Check, path: &Path) -> Result<(), ApplyError> {
+        let result = self.run_check(self.plan.to_file_check(check, path)).await;
+        result.map_err(|outcome| ApplyError::Check(dest.display().to_string(), outcome))
+    }
+
+    /// Runs all checks without `{{path}}` against the files already on disk.
     pub(crate) async fn check_in_place(&self) -> Result<(), ApplyError> {
-        if let Some(check) = self.plan.hook_check() {
+        let files = Vec::from_iter(self.plan.list_checked_in_place());
+        self.run_checks_in_place(&files, self.plan.hook_check())
+            .await
+    }
+
+    async fn run_checks_in_place(
+        &self,
+        files: &[(&Path, &Check)],
+        hook_check: Option<CommandSpec>,
+    ) -> Result<(), ApplyError> {
+        for &(dest, check) in files {
+            self.check_file(dest, check, dest).await?;
+        }
+        if let Some(check) = hook_check {
             let result = self.run_check(check).await;
             result.map_err(|outcome| self.to_check_error(outcome))?;
         }
         Ok(())
     }
 
-    /// Installs the new files provisionally, and runs the hook's `check`, which needs all files in
-    /// place. Does nothing if the check has already passed, or if the hook's command does not need
-    /// to run.
+    /// Installs the new files provisionally, and runs the checks that need them in place. The hook's
+    /// `check` runs only if its command is due, and a file's `check` only if that file or the hook's
+    /// definition is new. Does nothing if the checks have already passed.
     ///
-    /// The old files are restored if the check fails. They are also restored if `change` is dropped
+    /// The old files are restored if a check fails. They are also restored if `change` is dropped
     /// without a call to [`Applier::replace`].
     pub(crate) async fn check_together(&self, change: &mut StagedChange) -> Result<(), ApplyError> {
         match &change.installed {
@@ -101,29 +124,37 @@ impl Applier {
             None => {}
         }
 
-        let Some(check) = self.plan.hook_check() else {
-            return Ok(());
+        let is_command_due = change.needs_command() || self.record.is_command_pending;
+        let hook_check = if is_command_due {
+            self.plan.hook_check()
+        } else {
+            None
         };
 
-        let is_command_due = change.needs_command() || self.record.is_command_pending;
-        if !is_command_due {
+        let mut files = Vec::from_iter(self.plan.list_checked_in_place());
+        if !self.plan.is_untried(&self.record) {
+            files.retain(|(dest, _)| change.new.iter().any(|new| new.dest == *dest));
+        }
+        if files.is_empty() && hook_check.is_none() {
             return Ok(());
         }
 
         change.service_lock = self.lock_service().await?;
         let mut installed = change.install_provisionally(&self.plan).await?;
 
-        let Err(outcome) = self.run_check(check).await else {
+        let Err(failure) = Box::pin(self.run_checks_in_place(&files, hook_check)).await else {
             installed.mark_passed();
             change.installed = Some(installed);
             return Ok(());
         };
 
         if let Err(error) = in_thread(move || installed.revert()).await {
-            self.log(&format!("the check of the new files {outcome}"));
+            if let ApplyError::Check(_, outcome) | ApplyError::HookCheck(outcome) = &failure {
+                self.log(&format!("the check of the new files {outcome}"));
+            }
             return Err(error);
         }
-        Err(self.to_check_error(outcome))
+        Err(failure)
     }
 
     fn to_check_error(&self, outcome: Outcome) -> ApplyError {
@@ -146,11 +177,13 @@ impl Applier {
     /// New files are installed before they are checked. Without the lock, another hook could make
     /// that program load the unchecked files.
     pub(crate) async fn lock_service(&self) -> Result<Option<Lock>, ApplyError> {
-        let Some(check) = &self.plan.hook.files.check else {
+        let first_file = self.plan.list_checked_in_place().next();
+        let file_check = first_file.map(|(_, check)| check.command(""));
+        let Some(check) = self.plan.hook.files.check.clone().or(file_check) else {
             return Ok(None);
         };
 
-        let program = digest([find_program(check).as_bytes()]);
+        let program = digest([find_program(&check).as_bytes()]);
         let path = self
             .plan
             .state
@@ -171,11 +204,7 @@ impl Applier {
 /// Returns the file name of the program that a command runs. For a shell command line, uses the
 /// line's first word.
 fn find_program(words: &[String]) -> &str {
-    let start = match words {
-        [shell, flag, line] if shell == "/bin/sh" && flag == "-c" => Some(line),
-        _ => words.first(),
-    };
-
+    let start = to_shell_text(words).or(words.first().map(String::as_str));
     let path = start.and_then(|text| text.split_whitespace().next());
     path.and_then(|path| path.rsplit('/').next())
         .unwrap_or_default()

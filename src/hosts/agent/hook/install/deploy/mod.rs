@@ -10,6 +10,7 @@
 //! - `stop` stops the units whose files are removed.
 //! - `process` manages the child processes for `activate`.
 //! - `observer` monitors the affected services.
+//! - `survival` monitors the units in `reload` or `restart`.
 //! - `arrivals` monitors the named services that were not announced before.
 //! - `contact` monitors new connections between the host and the cluster.
 //! - `withheld` decides which services stay unannounced.
@@ -30,6 +31,7 @@ pub(crate) mod process;
 pub(crate) mod runner;
 pub(crate) mod stage;
 mod stop;
+pub(crate) mod survival;
 pub(crate) mod trial;
 mod units;
 mod verify;

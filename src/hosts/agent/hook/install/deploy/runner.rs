@@ -144,6 +144,7 @@ pub(crate) fn to_systemctl(arguments: &[&str], timeout: Option<Duration>) -> Com
         user: None,
         json: false,
         timeout,
+        stops_at_failure: false,
     }
 }
 

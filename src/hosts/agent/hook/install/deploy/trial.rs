@@ -1,5 +1,6 @@
 //! The file operations of a trial: compares the rendered files, and keeps and restores the last good files.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use oxetcd_fleet::rollout::UntriedSteps;
@@ -234,7 +235,9 @@ impl Applier {
             // If the hook is defined in a key and its definition has changed, discard the older
             // files that were saved for rollback. Restoring them would require the old definition's
             // commands, which are not kept.
-            let previous = if self.plan.is_untried(&self.record) {
+            // Also discard them if they have older expiring keys, which no rollback may bring back.
+            let has_other_facts = self.has_other_expiring_keys(change);
+            let previous = if self.plan.is_untried(&self.record) || has_other_facts {
                 FileSet::default()
             } else {
                 self.load_good_files().await.unwrap_or_default()
@@ -273,6 +276,21 @@ impl Applier {
         if self.good.proven.is_some() {
             self.log("returning to the files that last succeeded on the whole rollout");
         }
+    }
+
+    /// Makes the next rollback restore the last good files with the contents of `files`.
+    pub(crate) async fn replace_rollback_contents(
+        &mut self,
+        files: &[Rendered],
+    ) -> Result<(), ApplyError> {
+        self.good.proven = None;
+        let mut good = self.load_good_files().await?;
+        good.keep_proven(None, &BTreeMap::new());
+        for file in files {
+            good.set_content(file);
+        }
+        self.good.proven = Some(good);
+        Ok(())
     }
 
     /// Returns whether any output file is missing or differs from its last good version.
@@ -362,6 +380,7 @@ impl Applier {
         .await?;
 
         self.record.files.extend(digests);
+        self.record.writes.roll_back();
         self.note_installed(Installed::Passed);
         // Ignore an error here too. The hook's next start repeats the update.
         let _ = self

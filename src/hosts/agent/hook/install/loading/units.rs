@@ -128,12 +128,7 @@ async fn confirm_survival(
             return Outcome::Lost(format!("systemd does not report the state of {name}"));
         };
 
-        // Some daemons reject their configuration with exit status 0.
-        let must_stay_up = !unit.is_oneshot && unit.triggered_by.is_empty();
-        let has_quit = must_stay_up && state.is_stopped() && !state.was_stop_requested;
-        let has_restarted =
-            state.restarts > restarts_before.get(name.as_str()).map_or(0, |count| *count);
-        if state.has_died() || has_restarted || has_quit {
+        if state.has_crashed_since(restarts_before.get(name.as_str()).map_or(0, |count| *count)) {
             return Outcome::NotLoaded(format!(
                 "{name} has failed right after its start or reload; see journalctl -u {}",
                 quote(name)

@@ -11,6 +11,7 @@ use oxetcd_base::access::site_layout::{UNIT_DIRECTORY, instances_prefix, parse_i
 use oxetcd_hookfile::schema::announcer::{Announcer, HostLocation};
 use oxetcd_hookfile::schema::site::is_announcer_path;
 use oxetcd_hookfile::site::find_announcer;
+use oxetcd_hookfile::units::list_named_units;
 use oxetcd_system::host::atomic_file;
 
 use crate::hook::install::deploy::{Applier, ApplyError, in_thread};
@@ -42,6 +43,10 @@ impl StatePlan {
 
     /// Returns the names of the services that a turn may take down. `None` means all services.
     pub(crate) fn list_affected_services(&self) -> Option<Vec<String>> {
+        if self.implied.has_turns && self.hook.turn.services.is_none() {
+            return Some(list_named_units(&self.hook).to_vec());
+        }
+
         let mut names = self.hook.turn.services.clone()?;
         // Name a site's instance too, because it may still be announced for an earlier unit.
         if self.hook.site_unit().is_some() {

@@ -15,7 +15,7 @@ const SYSTEMD_MARKER: &str = "/run/systemd/system";
 /// The directory in which generators normally put their units.
 const GENERATED_DIRECTORY: &str = "/run/systemd/generator";
 
-const ANNOUNCER_DIRECTORY: &str = "/etc/etcd/announce.d";
+const ANNOUNCER_DIRECTORIES: [&str; 2] = ["/etc/etcd/announce.d", "/etc/oxetcd/announce.d"];
 pub(crate) const ANNOUNCER: &str = "etcd-announce@";
 
 /// The types of units that are stopped, with the triggers of a service before the service.
@@ -66,7 +66,7 @@ fn select_units(pruned: &[PathBuf], exists: impl Fn(&Path) -> bool) -> Vec<Strin
             continue;
         };
 
-        if directory == ANNOUNCER_DIRECTORY
+        if ANNOUNCER_DIRECTORIES.contains(&directory)
             && let Some(service) = name.strip_suffix(".conf")
         {
             units.push((0, format!("{ANNOUNCER}{service}.service")));

@@ -128,7 +128,7 @@ impl RemovalTask {
         let hook = self.read_passed();
         if !hook.backends().is_empty()
             && let Ok(HookPlan::State(plan)) =
-                HookPlan::new(&self.name, &hook, &self.note.directory, &self.state)
+                HookPlan::resolve(&self.name, &hook, &self.note.directory, &self.state)
         {
             // Free the lock of the hook's state.
             self.retirement = None;
@@ -441,9 +441,10 @@ impl RemovalTask {
         hook.once = true;
         hook.prepare = None;
         hook.retire_command.clone_from(&self.hook.retire_command);
+        hook.scripts.extend_from_slice(&self.hook.scripts);
         hook.prunes = undone_since.is_none() || hook.site.is_some();
 
-        let plan = HookPlan::new(&self.name, &hook, &self.note.directory, &self.state)?;
+        let plan = HookPlan::resolve(&self.name, &hook, &self.note.directory, &self.state)?;
         let HookPlan::State(plan) = plan else {
             return Ok(None);
         };

@@ -88,6 +88,7 @@ impl Retirement {
             signature: Signature::new(),
             sources: SourceCheck::default(),
             inputs: None,
+            release: None,
             secrets: Arc::default(),
             removals: Default::default(),
         };
@@ -245,6 +246,7 @@ impl Retirement {
     /// Deletes the hook's state, so that a later hook of this name starts as a first version.
     pub(in crate::hook) fn forget(&self) -> std::io::Result<()> {
         remove_if_exists(&self.plan.good_path())?;
+        remove_if_exists(&self.plan.release_path())?;
         remove_if_exists(&self.plan.state.with_extension("inputs"))?;
         remove_if_exists(&self.plan.state)
     }
@@ -285,7 +287,7 @@ impl Retirement {
             return Ok(None);
         }
         if let Some(words) = &self.plan.hook.retire_command {
-            return Ok(Some(self.plan.spec.with_words(words)));
+            return Ok(Some(self.plan.spec.with_command_of(&self.plan.hook, words)));
         }
 
         if self.reload.units.is_empty() || !has_systemd() {

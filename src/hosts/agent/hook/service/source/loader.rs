@@ -15,7 +15,7 @@ use oxetcd_hookfile::schema::stored::{self, StoredHook, StoredHooks};
 use super::Departure;
 use super::fetcher::{Fetcher, Snapshot};
 use super::selection::{Selection, select};
-use crate::hook::plan::HookPlan;
+use crate::hook::plan::{HookPlan, PlanError};
 use crate::hook::sleep_until;
 use crate::hook::status::Hold;
 
@@ -282,7 +282,7 @@ impl Loader {
             }
 
             let plan = HookPlan::new(name, hook, &self.directory, &self.state);
-            lacks_user |= plan.is_err();
+            lacks_user |= matches!(plan, Err(PlanError::User(..)));
             plan.map(drop)
                 .map_err(|error| (Rejection::Invalid, error.to_string()))
         });

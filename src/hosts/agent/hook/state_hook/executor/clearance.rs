@@ -136,6 +136,7 @@ fn to_stage(status: &HookStatus) -> HookStage {
         }
         Condition::UpToDate | Condition::Partial => HookStage::Applied,
         Condition::Waiting | Condition::Queued => HookStage::Waiting,
+        Condition::Running if status.is_about_to_run() => HookStage::Waiting,
         Condition::Running => HookStage::Changing,
         Condition::NotRunning | Condition::Held | Condition::Halted => HookStage::Unable,
         Condition::Failing | Condition::Stopped | Condition::RolledBack => HookStage::Failed,

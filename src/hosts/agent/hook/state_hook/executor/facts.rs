@@ -4,6 +4,7 @@ use oxetcd_rollout::host::contact::ContactCheck;
 use oxetcd_rollout::host::deployer::{Deployer, HostFacts, Settings};
 
 use crate::hook::install::deploy::Applier;
+use crate::hook::install::units::owned_units::has_systemd;
 use crate::hook::render::prepare::Prepared;
 
 pub(super) fn start_deployer(applier: &Applier) -> Deployer {
@@ -24,6 +25,10 @@ pub(super) fn start_deployer(applier: &Applier) -> Deployer {
             || plan.is_from_change
             || plan.must_prepare(record)
             || must_migrate,
+        guards_first_run: site.is_none(),
+        has_implied_rollback: plan.implied.has_rollback,
+        names_units: plan.hook.turn.unit_action.is_some(),
+        watches_restarts: plan.hook.restarts_units() && has_systemd(),
     };
     let facts = HostFacts {
         has_missing_file: plan.signature_of_files().contains(&None),

@@ -4,9 +4,11 @@
 
 mod clearance;
 mod drift;
+mod expiring;
 mod facts;
 mod failures;
 mod idle;
+mod orders;
 mod packages;
 mod prepare;
 mod show;
@@ -15,6 +17,7 @@ mod steps;
 mod tasks;
 mod trials;
 mod turn;
+mod turnless;
 
 use std::cell::{Cell, OnceCell};
 use std::rc::Rc;
@@ -23,6 +26,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
 use oxetcd_base::util::file_lock::FileLock;
+use oxetcd_fleet::report::restarts::RestartOrder;
 use oxetcd_fleet::rollout::View;
 use oxetcd_rollout::host::deployer::{Comparison, Deployer, HostFacts, Stop, Task, Update};
 use oxetcd_rollout::host::{Progress, Status};
@@ -73,6 +77,8 @@ pub(crate) struct Executor {
     /// is paused because the new cluster lacks the hook's keys.
     prepared: Option<Prepared>,
     is_held: bool,
+    /// Whether the hook has seen an expiring key, and puts such keys in force by refreshes.
+    follows_expiring_keys: bool,
     /// The metadata of the output files, used as the baseline for detecting edits by other
     /// programs. It is recorded after the hook's command succeeds, so that the command's own edits
     /// are not reverted.
@@ -82,6 +88,10 @@ pub(crate) struct Executor {
     surveyed: Option<u64>,
     /// The time at which to repeat a failed update of the announcer's unit.
     announcer_retry: Option<Instant>,
+    /// The present orders of restarts, for all hooks.
+    orders: watch::Receiver<Vec<RestartOrder>>,
+    /// The ID of the order that this hook is carrying out.
+    order: Option<u64>,
     /// The status that was last reported.
     shown: Option<Status>,
     /// The exit code, once the hook has to exit. It is the error's code after a failure with
@@ -122,6 +132,8 @@ impl Executor {
                 notify: Rc::clone(&notify),
                 claims: Rc::clone(&claims),
             },
+            orders: notify.watch_orders(),
+            order: None,
             targets,
             probe,
             applier,
@@ -130,6 +142,7 @@ impl Executor {
             own_writes: watch::Sender::new(Some(Signature::new())),
             prepared: None,
             is_held: false,
+            follows_expiring_keys: false,
             passed: None,
             surveyed: None,
             announcer_retry: None,
@@ -139,6 +152,7 @@ impl Executor {
 
         executor.failures.restrict_last_failure(&executor.applier);
         executor.describe_hook();
+        executor.offer_restarts();
         executor
     }
 
@@ -147,6 +161,7 @@ impl Executor {
     pub(crate) async fn run(mut self, mut feed: watch::Receiver<FeedState>) -> u8 {
         let mut stage = self.applier.stage.clone();
         let mut targets = self.targets.clone();
+        let mut orders = self.orders.clone();
         self.applier.inherit_lease();
         let mut sparing = match &self.turn.registration {
             Some(registration) if self.deployer.is_rolling_back() => Some(
@@ -219,6 +234,7 @@ impl Executor {
                         ended = wait_for_restart(&starts) => self.drift.note_restart(&mut self.applier, ended).await,
                         Ok(()) = targets.changed() => targets.mark_changed(),
                         Ok(()) = feed.changed(), if self.prepared.is_none() => {}
+                        Ok(()) = orders.changed() => {}
                         Ok(()) = stage.changed() => {}
                     }
                 }
@@ -258,6 +274,7 @@ impl Executor {
         }
 
         self.note_drift().await;
+        self.take_order();
         self.applier.release_unless_pending();
         self.failures
             .report_lost_service(&self.applier, &self.deployer)
@@ -379,14 +396,14 @@ impl Executor {
         // A site's files contain the host's name. Identify them by their keys, so that only the
         // first host has to stay healthy for the default time.
         let version = if self.applier.plan.is_service() && prepared.files.is_ok() {
-            &prepared.state
+            prepared.state.clone()
         } else {
-            &prepared.digest
+            self.identify_files(&prepared)
         };
         let view = View {
             index: prepared.index,
             state: prepared.state.clone(),
-            content: self.applier.plan.digest_try(version),
+            content: self.applier.plan.digest_try(&version),
             gap: prepared.gap,
         };
 
@@ -411,12 +428,13 @@ impl Executor {
         if comparison.is_current {
             // Look for drift first, because adopting the files corrects their modes without a record.
             self.note_drift().await;
-            let adopted = self.applier.adopt(prepared).await;
+            let adopted = self.applier.adopt(prepared.clone()).await;
             self.applier.warn_on_error(adopted);
         }
 
         self.describe_hook();
         comparison.is_current |= has_passed;
+        self.separate_expiring_keys(&prepared, &mut comparison);
         if self.drift.detector.has_reboot_loss {
             comparison.update = Update::Change;
         }

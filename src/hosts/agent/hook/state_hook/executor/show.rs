@@ -3,8 +3,8 @@
 
 use oxetcd_fleet::rollout::advice::format_resume;
 use oxetcd_fleet::rollout::order::Clearance;
-use oxetcd_fleet::rollout::progress::HookProgress;
-use oxetcd_fleet::rollout::{ListedBlocker, Obstacle};
+use oxetcd_fleet::rollout::progress::{HarmlessFailure, HookProgress};
+use oxetcd_fleet::rollout::{ListedBlocker, Obstacle, Phase};
 use oxetcd_rollout::host::Status;
 
 use super::Executor;
@@ -76,7 +76,12 @@ impl Executor {
 
         self.show_order();
         self.show_progress();
-        if self.deployer.machine().status() == Status::UpToDate && self.applier.balancer.is_none() {
+        // A subscriber follows announcements, which expire, even while its permanent keys are held back.
+        let is_up_to_date = self.deployer.machine().status() == Status::UpToDate;
+        if (is_up_to_date || self.follows_expiring_keys)
+            && self.deployer.has_refreshed()
+            && self.applier.balancer.is_none()
+        {
             self.confirm_applied();
         }
 
@@ -170,6 +175,7 @@ impl Executor {
             }
             progress.order = plan.to_order();
             self.deployer.show_progress(progress, &facts);
+            note_harmless_failure(progress, &self.deployer.status());
 
             // The previous version no longer matters once the present one has replaced all its files.
             if !plan.is_untried(&self.applier.record) && !progress.order.owes_removals {
@@ -192,11 +198,14 @@ impl Executor {
                 let applied_before = progress.applied;
                 if is_service {
                     self.show_effect(progress);
+                } else {
+                    progress.acted_at = Some(self.applier.acted_at);
+                    progress.down_unit.clone_from(&self.applier.down_unit);
                 }
                 change(progress);
 
-                // A site's change ends only once the reports say which hosts it has altered.
-                if is_service && progress.applied > applied_before {
+                // The outcome of a change depends on this report.
+                if progress.applied > applied_before {
                     self.notify.report_soon();
                 }
             }
@@ -231,5 +240,25 @@ impl Executor {
 
     fn find_rendered_cluster(&self) -> Option<&str> {
         self.prepared.as_ref()?.removals.cluster.as_deref()
+    }
+}
+
+/// Records the present failure of a hook without `rollout`, if the host has its earlier files.
+fn note_harmless_failure(progress: &mut HookProgress, status: &Status) {
+    let phase = match status {
+        Status::RolledBack(_) => Phase::RolledBack,
+        Status::Rejected(_) => Phase::Rejected,
+        Status::Failed(_) => {
+            progress.harmless_failure = None;
+            return;
+        }
+        Status::UpToDate | Status::Changing | Status::Waiting(_) | Status::Unreachable(_) => return,
+    };
+
+    if let Some(failure) = &progress.failure
+        && !progress.has_rollout
+    {
+        let index = failure.index;
+        progress.harmless_failure = Some(HarmlessFailure { index, phase });
     }
 }

@@ -16,6 +16,7 @@ use crate::hook::install::deploy::activate::{Activation, TrialTerms};
 use crate::hook::install::deploy::contact::{
     ContactWatch, confirm_early, note_baseline, note_losses,
 };
+use crate::hook::install::deploy::survival::has_lost_unit;
 use crate::hook::install::deploy::{Applier, ApplyError, StagedChange};
 use crate::hook::install::durability::StepWrites;
 use crate::hook::install::setup::owed_starts::OwedStarts;
@@ -74,7 +75,9 @@ impl Work {
             );
         }
 
-        if let Some(command) = applier.plan.digest_prepare() {
+        if let Some(command) = applier.plan.digest_prepare()
+            && trial.kind != TrialKind::Refresh
+        {
             applier.record.preparation.note_pass(command);
         }
         if !applier.plan.hook.packages().is_empty() {
@@ -122,15 +125,6 @@ impl Executor {
                 .deployer
                 .advance(trial, &self.applier.to_recorded_facts())
         {
-            // Switch only now, because staging computes a digest of the configured limits.
-            if step == Step::Withdraw
-                && !trial.kind.is_return()
-                && let Some(plan) = present.with_earlier_limits(&self.applier.record)
-            {
-                self.print("warning: keeping the earlier `timeout` and `verify-timeout` until a change has met the shorter limits");
-                self.applier.plan = plan;
-            }
-
             // The baseline must reach the disk with the record that precedes the new files.
             self.applier.record.evidence.baseline = self.deployer.evidence().baseline;
             result = Box::pin(self.run_step(step, trial, &mut work)).await;
@@ -276,7 +270,8 @@ impl Executor {
             Step::ChooseFiles => {
                 applier
                     .choose_rollback_files(trial.terms.prefers_proven)
-                    .await
+                    .await;
+                Box::pin(self.refresh_rollback_files()).await?;
             }
             Step::Restore => {
                 // Put the present instances into the last good files, without loading the failed ones.
@@ -514,7 +509,10 @@ impl Executor {
         trial.findings.has_regained_contact = matches!(activation.contact, ContactWatch::Regained);
         trial.findings.is_after_command = activation.is_after_command();
         trial.findings.durations = activation.durations;
+        trial.findings.holding_since = activation.holding_since;
         if result.is_err() {
+            let ran_before = &applier.record.site.running_units;
+            trial.findings.has_lost_unit = Box::pin(has_lost_unit(&applier.plan, ran_before)).await;
             Box::pin(applier.forget_surviving_units()).await;
         }
 
@@ -548,7 +546,12 @@ impl Executor {
             None
         };
 
+        let release = present.and_then(|prepared| prepared.release.as_ref());
+        let followed = release.filter(|_| self.applier.plan.refreshes());
+
         TrialTerms {
+            is_overdue: terms.is_overdue,
+            expiring: followed.map(|release| release.digests.expiring.clone()),
             is_rollback: trial.kind.is_return(),
             is_cut_off: terms.lost_contact.is_some(),
             hold: terms.hold,

@@ -19,6 +19,7 @@ impl Executor {
 
         match trial.kind {
             TrialKind::Change | TrialKind::Checks => self.apply(trial).await,
+            TrialKind::Refresh => Box::pin(self.refresh(trial)).await,
             TrialKind::Rollback => self.roll_back(trial).await,
             TrialKind::Recreate => self.recreate(trial).await,
             TrialKind::Restart => self.restart(trial).await,
@@ -80,10 +81,36 @@ impl Executor {
 
         if let Some(outcome) = self.finish(trial, result) {
             self.update_progress(|progress| end_attempt(progress, index, &outcome));
+            self.end_order(trial, &outcome);
         }
         if self.applier.plan.is_guarded() {
             self.observe().await;
         }
+    }
+
+    async fn refresh(&mut self, trial: &mut Trial) {
+        self.show(false);
+        if !self.applier.record.is_command_pending {
+            self.failures.since = status::now();
+        }
+
+        self.own_writes.send_replace(None);
+        let result = self.run_refresh(trial).await;
+        let written = self.applier.plan.signature_of_writes();
+        self.own_writes.send_replace(Some(written));
+
+        let result = match result {
+            Ok(()) => {
+                if trial.has_acted {
+                    self.update(|status| status.succeed(status::now()));
+                }
+                Ok(())
+            }
+            Err(error) if error.is_shutdown() => return self.interrupt(&ApplyError::Interrupted),
+            Err(error) => Err(self.fail_change(&error).await),
+        };
+        self.finish(trial, result);
+        self.observe().await;
     }
 
     /// Fails the change to the keys at `index` before it has a turn.
@@ -195,7 +222,7 @@ impl Executor {
         outcome
     }
 
-    fn keep_passed(&mut self, digest: Option<String>) {
+    pub(super) fn keep_passed(&mut self, digest: Option<String>) {
         if self.applier.plan.is_guarded() {
             let signature = self.applier.plan.signature_of_files();
             self.passed = Some(Passed { digest, signature });

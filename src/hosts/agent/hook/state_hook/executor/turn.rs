@@ -11,15 +11,19 @@ use tokio::time::timeout;
 use oxetcd_client::report::read_own_report;
 use oxetcd_client::{Client, Fault};
 use oxetcd_fleet::report::StepFailure;
-use oxetcd_fleet::rollout::{AtOnce, HookFacts, Obstacle, QueuePlace, Request, RolloutStep};
+use oxetcd_fleet::rollout::{
+    AtOnce, HookFacts, Obstacle, QueuePlace, Request, RolloutStep, Verdict,
+};
 use oxetcd_hookfile::schema::site::SiteSettings;
 use oxetcd_rollout::host::deployer::{Deployer, ServiceProbe, Trial};
 
 use super::packages::is_any_missing;
+use super::turnless::Exclusion;
+use crate::hook::install::deploy::survival::read_named_units;
 use crate::hook::install::deploy::{Applier, ApplyError, request_or_postpone};
 use crate::hook::install::site::in_place::stays_down;
 use crate::hook::install::units::has_running_unit;
-use crate::hook::keys::rewind::read_past;
+use crate::hook::keys::rewind::{Expiring, read_past};
 use crate::hook::plan::state::StatePlan;
 use crate::hook::record::registration::{REQUEST_TIMEOUT, Registration};
 use crate::hook::render::prepare::{Prepared, SourceCheck, look_up_host, prepare};
@@ -50,6 +54,8 @@ pub(super) struct TurnContext {
     /// This host's services, as they were sent to the cluster in the hook's last `Applied` report.
     /// An idle hook uses this list to notice that the services have changed.
     pub(super) reported_services: Option<Vec<String>>,
+    /// The reason with which the cluster has refused the last request.
+    refusal: Option<String>,
     /// The step that failed during the last change, such as `verify`, and that step's output.
     pub(super) failure: Option<StepFailure>,
     /// The files rendered from the latest keys, saved for later because their rollout is halted.
@@ -65,6 +71,8 @@ pub(super) struct TurnContext {
     pub(super) has_only_checked: bool,
     /// Whether a turn with the latest files would interrupt no unit.
     pub(super) only_reloads: bool,
+    /// The reason why the last request may show that this host cannot take turns.
+    pub(super) exclusion: Option<Exclusion>,
 }
 
 impl TurnContext {
@@ -86,11 +94,13 @@ impl TurnContext {
                 .unwrap_or_default(),
             service_names: ServiceNames::default(),
             reported_services: None,
+            refusal: None,
             failure: None,
             deferred: None,
             lacks_last_good: false,
             has_only_checked: false,
             only_reloads: false,
+            exclusion: None,
         }
     }
 
@@ -200,7 +210,7 @@ impl TurnContext {
         }
     }
 
-    async fn send(&self, applier: &Applier, deployer: &mut Deployer, request: &Request) {
+    async fn send(&mut self, applier: &Applier, deployer: &mut Deployer, request: &Request) {
         let queue_status = deployer.machine().queue_status();
         let slots = match queue_status.map(|status| status.place) {
             Some(QueuePlace::Blocked | QueuePlace::Preceded | QueuePlace::Halted) => &WAITER_SLOTS,
@@ -219,12 +229,15 @@ impl TurnContext {
         };
 
         let client = &applier.client;
+        let mut refusal = None;
         let response = match &self.registration {
             Some(Registration { group, .. }) => {
                 match timeout(limit, client.send_step(group, request)).await {
                     Ok(response) => response.map_err(|error| {
+                        self.exclusion = Exclusion::classify(&error, client);
                         if error.fault() == Fault::Refused {
                             deployer.refused();
+                            refusal = Some(error.to_string());
                         }
                         if error.is_unsupported() && !client.is_at_oxetcd() {
                             return format!("{error}; remove `rollout`");
@@ -239,6 +252,20 @@ impl TurnContext {
             None => Err(String::from("the hook has no `rollout`")),
         };
 
+        // The leader has no record of a refused request, so only the host's report can end a wait for this hook.
+        let has_response = response.is_ok() || refusal.is_some();
+        if has_response && refusal != self.refusal {
+            self.refusal.clone_from(&refusal);
+            self.notify
+                .update(&applier.plan.name, |status| status.refused_turn = refusal);
+        }
+
+        // The cluster gives the hooks of a client no place in its queue.
+        if response.as_ref().is_ok_and(|response| {
+            response.queue_status.is_none() && response.verdict != Verdict::Outdated
+        }) {
+            self.exclusion = Some(Exclusion::NoWorker);
+        }
         if response.is_err() {
             client.reload_credentials();
         }
@@ -259,7 +286,12 @@ impl TurnContext {
             return None;
         }
 
-        let past = read_past(client, &plan.watched_subjects(), good).await;
+        let expiring = if plan.refreshes() {
+            Expiring::Present
+        } else {
+            Expiring::Past
+        };
+        let past = read_past(client, &plan.watched_subjects(), good, expiring).await;
         let Some(tree) = past.filter(|tree| !plan.is_outdated_in(tree)) else {
             self.lacks_last_good = true;
             return None;
@@ -306,7 +338,13 @@ pub(super) async fn probe_liveness(applier: &mut Applier) -> ServiceProbe {
 
     let names = applier.plan.list_affected_services();
     let asking = announces_any(&applier.client, names.as_deref());
-    let is_announced = passes != Some(true) && asking.await.unwrap_or(false);
+    let mut is_announced = passes != Some(true) && asking.await.unwrap_or(false);
+
+    // Without `verify`, only its units show that a new hook has a service to protect.
+    if applier.plan.verify.is_none() && applier.record.has_never_passed() {
+        let units = read_named_units(&applier.plan).await;
+        is_announced |= units.iter().any(|unit| unit.is_running());
+    }
     ServiceProbe {
         passes,
         is_announced,

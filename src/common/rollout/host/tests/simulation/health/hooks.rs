@@ -297,10 +297,10 @@ impl World {
             withholds: self.names_services(id),
             names_services: self.names_services(id),
             healthy_for: deployment.healthy_for.map(Duration::from_millis),
-            canary_healthy_for: None,
             is_from_key: deployment.is_from_key,
             needs_first_turn: deployment.is_from_key && is_edit
                 || deployment.pace.is_some_and(|pace| pace.has_before_start),
+            ..Settings::default()
         };
 
         let hook = &mut self.hooks[id];

@@ -27,7 +27,9 @@ impl World {
                 }
             }
             TrialKind::Rollback => self.note_rollback(id),
-            TrialKind::Recreate | TrialKind::Restart => self.count("command without a turn"),
+            TrialKind::Refresh | TrialKind::Recreate | TrialKind::Restart => {
+                self.count("command without a turn")
+            }
         }
         self.hooks[id].trial = Some(trial);
         self.continue_trial(id, Ok(()));

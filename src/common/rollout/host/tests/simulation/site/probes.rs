@@ -80,7 +80,7 @@ impl World {
         let digest = self.store.file()[service].to_digest();
         KeysVersion {
             index: self.store.index(),
-            digests: [digest.clone(), digest],
+            digests: vec![digest],
         }
     }
 }

@@ -1,6 +1,5 @@
 api: v3
 key: /service/main
-strict: true
 templates:
   - dest: /etc/haproxy/haproxy.cfg
     inline: |

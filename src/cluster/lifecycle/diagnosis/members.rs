@@ -1,16 +1,16 @@
-//! The diagnosis of a cluster from the metrics of its members. Pure.
+//! The checks that need only the metrics of the members.
 
 use std::collections::BTreeMap;
 
 use oxetcd_base::cluster::ClusterVersion;
 use oxetcd_base::util::plural::counted;
+use oxetcd_base::util::size::format_bytes;
 use oxetcd_system::host::memory_limit::largest_quota;
 
+use super::answer::{Absence, MemberAnswer, Report, Route};
 use super::expiry;
 use super::finding::{Finding, Level, finding};
 use super::metrics::Metrics;
-use super::survey::{Absence, Answered, Report, Route};
-use crate::frame::terminal::table::format_bytes;
 
 /// A member that answered: its name, and its answer.
 type Member<'a> = (&'a str, &'a Report);
@@ -20,6 +20,8 @@ type Symptom = (Level, String, &'static str);
 
 /// A check of one member; none if nothing is wrong.
 type Check = fn(&Metrics) -> Option<Symptom>;
+
+const NO_LEADER: &str = "there is no leader";
 
 /// The checks of each member, with what is said if nothing is wrong with any of them.
 const CHECKS: [(&str, Check, &str); 9] = [
@@ -52,23 +54,26 @@ const CHECKS: [(&str, Check, &str); 9] = [
 
 /// Checks everything that the members report. `own` are the findings about the certificates of this host and of clients, and `has_quorum`
 /// tells whether the leader has confirmed its quorum.
-pub(crate) fn diagnose(answered: &[Answered], own: Vec<Finding>, has_quorum: bool) -> Vec<Finding> {
+pub fn diagnose(answered: &[MemberAnswer], own: Vec<Finding>, has_quorum: bool) -> Vec<Finding> {
     let members: Vec<Member<'_>> = answered
         .iter()
-        .filter_map(|one| Some((one.member.name.as_str(), one.answer.as_ref().ok()?)))
+        .filter_map(|one| Some((one.name.as_str(), one.answer.as_ref().ok()?)))
         .collect();
     // An expiry comes first, since it causes other findings.
     let mut findings = own;
     findings.extend(answered.iter().flat_map(expiry::check_member));
     let has_expiry = !findings.is_empty() || answered.iter().any(expiry::is_cause);
-    findings.push(unreachable(answered, has_quorum));
-    findings.push(quorum(answered, &members, has_quorum));
+    let of_quorum = quorum(answered, &members, has_quorum);
+    let is_quorum_lost = of_quorum.level == Level::Problem;
+    findings.push(unreachable(answered, has_quorum, is_quorum_lost));
+    findings.push(of_quorum);
     findings.extend(missing_voters(&members));
     findings.push(leaders(&members));
     findings.push(lag(&members));
     findings.push(clocks(&members));
     findings.push(versions(&members));
     findings.extend(cluster_version(&members));
+    findings.extend(migration_copies(&members));
     findings.extend(guest_writes(&members));
     findings.extend(joining(&members));
     if !has_expiry {
@@ -84,7 +89,7 @@ pub(crate) fn diagnose(answered: &[Answered], own: Vec<Finding>, has_quorum: boo
         .filter(|(_, report)| report.route == Route::Summary)
     {
         let text = format!(
-            "{name}: only its Raft state is known from here; the checks below leave it out"
+            "{name}: only its Raft state is known from here; the other checks leave it out"
         );
         let advice = "upgrade it, or reach its client port: with TLS that needs --ca-file, --cert-file and --key-file";
         findings.push(finding(Level::Warning, "metrics", text, advice));
@@ -100,13 +105,27 @@ pub(crate) fn diagnose(answered: &[Answered], own: Vec<Finding>, has_quorum: boo
             findings.push(finding(Level::Ok, check, good, ""));
         }
     }
+
+    // A check passes only if it has seen all members at work.
+    if lacks_quorum(&findings) {
+        findings.retain(|found| found.level != Level::Ok || found.check == "members");
+    } else if members.len() < answered.len() {
+        findings.retain(|found| found.level != Level::Ok || found.check == "quorum");
+    }
     findings
 }
 
-fn unreachable(answered: &[Answered], has_quorum: bool) -> Finding {
+/// Returns whether these findings say that the cluster takes no writes, for lack of members or of a leader.
+pub fn lacks_quorum(findings: &[Finding]) -> bool {
+    findings.iter().any(|found| {
+        found.level == Level::Problem && (found.check == "quorum" || found.text == NO_LEADER)
+    })
+}
+
+fn unreachable(answered: &[MemberAnswer], has_quorum: bool, is_quorum_lost: bool) -> Finding {
     let silent = answered.iter().filter_map(|one| {
         let error = one.answer.as_ref().err()?;
-        Some(format!("{}: {error}", one.member.name))
+        Some(format!("{}: {error}", one.name))
     });
     let silent: Vec<String> = silent.collect();
     if silent.is_empty() {
@@ -118,6 +137,8 @@ fn unreachable(answered: &[Answered], has_quorum: bool) -> Finding {
             "remove no member for a dropped secret: join it again with new user-data, or put the current secret into its file and restart it"
         } else if has_quorum && silent.len() * 2 >= answered.len() {
             "some of them are running: check the connection from here, and remove no member before that"
+        } else if is_quorum_lost {
+            "start etcd on these hosts; if they are lost for good, run on the survivor with the highest Raft index: etcdctl recover"
         } else {
             "start its etcd, or remove it for good: etcdctl member remove NAME"
         };
@@ -125,19 +146,19 @@ fn unreachable(answered: &[Answered], has_quorum: bool) -> Finding {
     }
 }
 
-fn has_dropped_secret(surveyed: &Answered) -> bool {
+fn has_dropped_secret(surveyed: &MemberAnswer) -> bool {
     matches!(surveyed.answer, Err(Absence::DroppedSecret))
 }
 
 /// Checks how many members the cluster can lose.
-fn quorum(answered: &[Answered], members: &[Member<'_>], has_quorum: bool) -> Finding {
+fn quorum(answered: &[MemberAnswer], members: &[Member<'_>], has_quorum: bool) -> Finding {
     let check = "quorum";
     let is_learner =
         |(_, report): &&Member<'_>| report.metrics.number_or_0("etcd_server_is_learner") > 0.0;
     let learners = members.iter().filter(is_learner).count();
     // One that has joined and is silent is among `answered` already.
     let is_silent =
-        |name: &str| (answered.iter()).any(|one| one.member.name == name && one.answer.is_err());
+        |name: &str| (answered.iter()).any(|one| one.name == name && one.answer.is_err());
     let missing = name_missing_voters(members)
         .split_terminator(", ")
         .filter(|name| !is_silent(name))
@@ -227,7 +248,7 @@ fn leaders(members: &[Member<'_>]) -> Finding {
         [_] | [] => finding(
             Level::Problem,
             check,
-            "there is no leader",
+            NO_LEADER,
             "check that the members reach each other at their peer addresses",
         ),
         [..] => finding(
@@ -364,6 +385,27 @@ fn guest_writes(members: &[Member<'_>]) -> Option<Finding> {
              --path '/*' --readwrite",
         )
     })
+}
+
+/// Warns of the copies from before a migration. No member may delete its own, because it is the operator's way back.
+fn migration_copies(members: &[Member<'_>]) -> Option<Finding> {
+    let keepers = members
+        .iter()
+        .filter(|(_, report)| report.metrics.number_or_0("oxetcd_migration_copy") > 0.0);
+    let names = Vec::from_iter(keepers.map(|(name, _)| *name));
+    if names.is_empty() {
+        return None;
+    }
+
+    Some(finding(
+        Level::Warning,
+        "old data",
+        format!(
+            "{}: the data directory holds the folder before-version-9, which keeps the keys and secrets that were deleted since the migration",
+            names.join(", ")
+        ),
+        "save a backup, and then delete that folder",
+    ))
 }
 
 /// Warns of members that admit no host, since access control has ended the proofs by address.
@@ -547,5 +589,5 @@ fn limits(metrics: &Metrics) -> Option<Symptom> {
 }
 
 #[cfg(test)]
-#[path = "diagnosis_tests.rs"]
+#[path = "members_tests.rs"]
 mod tests;

@@ -2,20 +2,20 @@
 
 /// The samples of one scrape.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Metrics(Vec<Value>);
+pub struct Metrics(Vec<Value>);
 
 /// One value with its labels.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Value {
+pub struct Value {
     name: String,
     labels: Vec<(String, String)>,
     /// The number.
-    pub(crate) number: f64,
+    pub number: f64,
 }
 
 impl Value {
     /// The value of a label.
-    pub(crate) fn label(&self, name: &str) -> &str {
+    pub fn label(&self, name: &str) -> &str {
         let label = self.labels.iter().find(|(label, _)| label == name);
         label.map_or("", |(_, value)| value)
     }
@@ -23,13 +23,13 @@ impl Value {
 
 impl Metrics {
     /// Parses metrics in the text format of Prometheus. Lines that are not valid are skipped.
-    pub(crate) fn parse(text: &str) -> Self {
+    pub fn parse(text: &str) -> Self {
         let lines = text.lines().filter(|line| !line.starts_with('#'));
         Self(lines.filter_map(parse_line).collect())
     }
 
     /// Adds a value.
-    pub(crate) fn push(&mut self, name: &str, label: Option<(&str, &str)>, number: f64) {
+    pub(super) fn push(&mut self, name: &str, label: Option<(&str, &str)>, number: f64) {
         let labels = label
             .iter()
             .map(|&(name, value)| (name.into(), value.into()));
@@ -41,23 +41,23 @@ impl Metrics {
     }
 
     /// The number of a metric without labels, or of its first value.
-    pub(crate) fn number(&self, name: &str) -> Option<f64> {
+    pub fn number(&self, name: &str) -> Option<f64> {
         self.all(name).next().map(|value| value.number)
     }
 
     /// The number; 0 if it is not there.
-    pub(crate) fn number_or_0(&self, name: &str) -> f64 {
+    pub fn number_or_0(&self, name: &str) -> f64 {
         self.number(name).unwrap_or_default()
     }
 
     /// The label of a metric that has one value.
-    pub(crate) fn label(&self, name: &str, label: &str) -> String {
+    pub fn label(&self, name: &str, label: &str) -> String {
         let value = self.all(name).next();
         value.map_or_else(String::new, |value| value.label(label).to_owned())
     }
 
     /// All values of a metric.
-    pub(crate) fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Value> {
+    pub fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Value> {
         self.0.iter().filter(move |value| value.name == name)
     }
 }

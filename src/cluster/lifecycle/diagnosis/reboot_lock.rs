@@ -1,4 +1,4 @@
-//! The check of `doctor` for holders of the reboot lock that may never release it.
+//! The check for holders of the reboot lock that may never release it.
 
 use oxetcd_fleet::report::view::{FleetView, Presence, RebootHolder, format_age};
 
@@ -8,7 +8,7 @@ use super::finding::{Finding, Level, finding};
 const REBOOT_SECONDS_MAX: u64 = 15 * 60;
 
 /// Names the holders that do not report.
-pub(super) fn diagnose(view: &FleetView) -> Vec<Finding> {
+pub fn diagnose(view: &FleetView) -> Vec<Finding> {
     let holders = view.reboot_holders.iter();
     holders.filter_map(|holder| check(view, holder)).collect()
 }

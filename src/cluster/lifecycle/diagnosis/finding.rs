@@ -1,26 +1,26 @@
-//! The results of the checks of `doctor`.
+//! The results of the checks.
 
 use serde::Serialize;
 
-pub(crate) use oxetcd_fleet::report::Level;
+pub use oxetcd_fleet::report::Level;
 
 /// The result of a check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct Finding {
+pub struct Finding {
     /// The severity.
-    pub(crate) level: Level,
+    pub level: Level,
     /// The name of the check.
-    pub(crate) check: &'static str,
+    pub check: &'static str,
     /// The observation.
     #[serde(rename = "finding")]
-    pub(crate) text: String,
+    pub text: String,
     /// The remedy; empty if none is needed.
     #[serde(skip_serializing_if = "String::is_empty")]
-    pub(crate) advice: String,
+    pub advice: String,
 }
 
 /// Creates a finding.
-pub(super) fn finding(
+pub fn finding(
     level: Level,
     check: &'static str,
     text: impl Into<String>,
@@ -31,14 +31,5 @@ pub(super) fn finding(
         check,
         text: text.into(),
         advice: advice.into(),
-    }
-}
-
-/// Returns the name of a severity in the output.
-pub(super) fn name_level(level: Level) -> &'static str {
-    match level {
-        Level::Ok => "ok",
-        Level::Warning => "warning",
-        Level::Problem => "problem",
     }
 }

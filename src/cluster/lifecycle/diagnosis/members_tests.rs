@@ -1,13 +1,8 @@
 use super::*;
-use crate::cluster::health::survey::Absence;
-use crate::cluster::members::Member;
 
-fn answered(name: &str, answer: Result<&str, &str>) -> Answered {
-    Answered {
-        member: Member {
-            name: name.to_owned(),
-            ..Member::default()
-        },
+fn answered(name: &str, answer: Result<&str, &str>) -> MemberAnswer {
+    MemberAnswer {
+        name: name.to_owned(),
         answer: answer
             .map_err(|cause| Absence::Unreachable(cause.into()))
             .map(|page| Report {
@@ -18,13 +13,13 @@ fn answered(name: &str, answer: Result<&str, &str>) -> Answered {
 }
 
 /// Diagnoses members without findings of this host, and without a confirmed quorum.
-fn diagnose(answered: &[Answered]) -> Vec<Finding> {
+fn diagnose(answered: &[MemberAnswer]) -> Vec<Finding> {
     super::diagnose(answered, Vec::new(), false)
 }
 
 const GOOD: &str = "oxetcd_leader_info{leader=\"n1\"} 1\noxetcd_build_info{version=\"1\"} 1\n";
 
-fn found(answered: &[Answered], level: Level) -> Vec<&'static str> {
+fn found(answered: &[MemberAnswer], level: Level) -> Vec<&'static str> {
     let findings = diagnose(answered);
     let found = findings.iter().filter(|finding| finding.level == level);
     found.map(|finding| finding.check).collect()
@@ -102,6 +97,7 @@ fn each_check_finds_what_it_is_for() {
             Level::Warning,
             "descriptors",
         ),
+        ("oxetcd_migration_copy 1", Level::Warning, "old data"),
         ("oxetcd_joining_blocked 1", Level::Warning, "joining"),
         ("oxetcd_wal_vanished 1", Level::Problem, "alarms"),
         ("oxetcd_watches_lagged_total 2", Level::Warning, "watches"),
@@ -195,7 +191,7 @@ fn an_expiry_comes_first_and_is_no_reason_to_remove_or_recover() {
         String::from("no handshake"),
         oxetcd_system::net::explain::Expired::Remote { date },
     );
-    let expired = |name| Answered {
+    let expired = |name| MemberAnswer {
         answer: Err(absence.clone()),
         ..answered(name, Ok(GOOD))
     };
@@ -226,4 +222,33 @@ fn a_confirmed_quorum_is_not_lost_for_members_that_are_out_of_reach() {
         text.contains("the leader has a quorum") && !text.contains("member remove"),
         "{text}"
     );
+}
+
+#[test]
+fn no_check_passes_for_members_that_do_not_answer() {
+    let silent = |name| answered(name, Err("connection refused"));
+    for second in [answered("n2", Ok(GOOD)), silent("n2")] {
+        let all = [answered("n1", Ok(GOOD)), second, silent("n3")];
+        assert_eq!(found(&all, Level::Ok), [""; 0]);
+    }
+}
+
+#[test]
+fn without_a_leader_only_the_answers_pass() {
+    let all = ["n1", "n2", "n3"].map(|name| answered(name, Ok("")));
+    assert_eq!(found(&all, Level::Problem), ["leader"]);
+    assert_eq!(found(&all, Level::Ok), ["members"]);
+}
+
+#[test]
+fn removing_a_member_is_a_remedy_only_with_a_quorum() {
+    let silent = |name| answered(name, Err("connection refused"));
+    for (second, has_quorum, remedy) in [
+        (answered("n2", Ok(GOOD)), true, "etcdctl member remove NAME"),
+        (silent("n2"), false, "etcdctl recover"),
+    ] {
+        let all = [answered("n1", Ok(GOOD)), second, silent("n3")];
+        let findings = super::diagnose(&all, Vec::new(), has_quorum);
+        assert!(findings[0].advice.ends_with(remedy), "{findings:?}");
+    }
 }

@@ -1,0 +1,142 @@
+//! Remembers the *release* that last passed on this host: the permanent keys and the local templates.
+//!
+//! A hook with an implied guard renders that release again with the present expiring keys, both to
+//! follow those keys while a newer release is held back, and for a rollback. Once the hook has seen
+//! an expiring key, the permanent keys are saved in the file `NAME.release`. The templates are always
+//! in the state file, because no history of the cluster has them.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde::{Deserialize, Serialize};
+
+use oxetcd_base::util::digest::digest;
+use oxetcd_hookfile::schema::template::TemplateText;
+use oxetcd_template::watched::tree::Tree;
+use oxetcd_template::watched::v3::Warnings;
+
+use super::backup;
+use super::state_file::{InputDigests, RenderRecord};
+use crate::hook::plan::state::StatePlan;
+use crate::saved_file;
+
+/// The version of the `NAME.release` file format.
+const FORMAT: u32 = 1;
+
+/// The keys and the templates of one rendering.
+#[derive(Clone, Debug)]
+pub(crate) struct Release {
+    pub(crate) digests: InputDigests,
+    pub(crate) tree: Tree,
+    /// The text of each template that is part of a local hook, by its destination.
+    pub(crate) templates: BTreeMap<PathBuf, String>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct SavedRelease {
+    #[serde(deserialize_with = "saved_file::check_format::<_, FORMAT>")]
+    format: u32,
+    digests: InputDigests,
+    /// The values of the permanent keys, in base64.
+    keys: BTreeMap<String, String>,
+}
+
+impl Release {
+    /// Describes a rendering of `tree`. This blocks, because it reads the templates and hashes all keys.
+    pub(crate) fn capture(plan: &StatePlan, tree: &Tree) -> Self {
+        // The definition of a hook from a key is one of its permanent keys.
+        let mut templates = BTreeMap::new();
+        let mut identity = String::new();
+        if plan.hook.source.is_none() {
+            identity = plan.hook.to_identity();
+            for template in plan.to_effective_hook().templates {
+                if let TemplateText::Inline(text) = template.text {
+                    templates.insert(template.dest, text);
+                }
+            }
+        }
+
+        let sources = templates.values().chain([&identity]);
+        Self {
+            digests: InputDigests {
+                permanent: plan.to_state(&tree.without_expiring()),
+                sources: digest(sources.map(String::as_bytes)),
+                expiring: tree.digest_expiring(),
+            },
+            tree: tree.clone(),
+            templates,
+        }
+    }
+
+    /// Reads the saved keys, if they are those of the release with these `digests`.
+    pub(crate) fn load_keys(plan: &StatePlan, digests: &InputDigests) -> Option<Tree> {
+        let saved: SavedRelease = saved_file::peek(&plan.release_path())?;
+        if !saved.digests.has_release_of(digests) {
+            return None;
+        }
+
+        let mut tree = Tree::empty("/", plan.subject.api, 0);
+        for (key, value) in &saved.keys {
+            let value = STANDARD.decode(value).ok()?;
+            tree.assume(key, Some(&value), &mut Warnings::default());
+        }
+        Some(tree)
+    }
+
+    /// Saves the keys of this release, unless the hook has a file whose content must stay off the disk.
+    pub(crate) fn save(&self, plan: &StatePlan) -> io::Result<()> {
+        if plan.list_volatile_dests().next().is_some() {
+            return Ok(());
+        }
+
+        let keys = self.tree.list_permanent_keys().filter_map(|key| {
+            let value = self.tree.find(key)?.bytes()?;
+            Some((key.to_owned(), STANDARD.encode(value)))
+        });
+        let saved = SavedRelease {
+            format: FORMAT,
+            digests: self.digests.clone(),
+            keys: keys.collect(),
+        };
+        saved_file::write(&plan.release_path(), &saved)
+    }
+
+    /// Returns a plan that renders the templates of this release, and no template that was added later.
+    pub(crate) fn to_rendering_plan(&self, plan: &StatePlan) -> StatePlan {
+        let mut plan = plan.clone();
+        if self.templates.is_empty() {
+            return plan;
+        }
+
+        for template in &mut Arc::make_mut(&mut plan.hook).templates {
+            let known = self.templates.get(&template.dest);
+            if known.is_some() || !matches!(template.text, TemplateText::Key(_)) {
+                template.text = TemplateText::Inline(known.cloned().unwrap_or_default());
+            }
+        }
+        plan
+    }
+}
+
+impl StatePlan {
+    pub(crate) fn release_path(&self) -> PathBuf {
+        self.state.with_extension("release")
+    }
+
+    /// Returns whether a path on a tmpfs is missing although the hook has written it, as after a reboot.
+    pub(crate) fn has_lost_volatile_files(&self, record: &RenderRecord) -> bool {
+        let mut dests = self.list_volatile_dests();
+        dests.any(|dest| record.has_written(dest) && dest.symlink_metadata().is_err())
+    }
+
+    /// Lists the hook's paths that are on a tmpfs, while its state directory is not.
+    pub(crate) fn list_volatile_dests(&self) -> impl Iterator<Item = &PathBuf> {
+        let files = self.files.iter().filter(|file| !file.is_absent());
+        let dests = files.map(|file| &file.dest);
+        dests.filter(|dest| backup::locate(self, dest).is_none())
+    }
+}

@@ -127,7 +127,7 @@ step_docs() {
 }
 
 define boot gate 'root debug' "$package_tools" 'the package on booted hosts: a cloud-config, a hook, and a good and a bad apply'
-step_boot() { run_booted "$debug" shop:deploy,hosts hooks:bursts boot: readme cloud_init package; }
+step_boot() { run_booted "$debug" shop:deploy,hosts hooks:bursts boot: readme: cloud_init package; }
 
 define sites gate 'root debug' "$fleet_tools" "the tests of the step \`fleet\` that tests/gate-files.txt lists"
 step_sites() {
@@ -169,7 +169,7 @@ step_alerts() { counted tests/prometheus/run "$release"; }
 define console full release 'python3 chromium' 'the console in Chromium'
 step_console() {
   local suite
-  for suite in run v3 hosts changes; do counted env PROGRAMS="$release" "tests/console/$suite"; done
+  for suite in run v3 hosts changes faults; do counted env PROGRAMS="$release" "tests/console/$suite"; done
 }
 
 define book full '' 'python3 chromium mdbook' 'the manual as a book, and its search in Chromium'

@@ -15,6 +15,7 @@ from fixture.switch import SwitchingCluster
 
 def pytest_addoption(parser):
     parser.addoption("--programs", type=Path, help="folder with etcd and etcdctl of oxetcd")
+    parser.addoption("--upstream33", type=Path, help="folder with etcd and etcdctl of etcd 3.3")
     parser.addoption("--upstream", type=Path, help="folder with etcd and etcdctl of etcd 3.4")
     parser.addoption("--upstream35", type=Path, help="folder with etcd and etcdctl of etcd 3.5")
     parser.addoption("--kubernetes", type=Path, help="folder with kube-apiserver and kubeadm of Kubernetes 1.34")
@@ -48,6 +49,11 @@ def pytest_unconfigure(config):
 @pytest.fixture(scope="session")
 def programs(pytestconfig):
     return pytestconfig.getoption("programs")
+
+
+@pytest.fixture(scope="session")
+def upstream33(pytestconfig):
+    return pytestconfig.getoption("upstream33")
 
 
 @pytest.fixture(scope="session")

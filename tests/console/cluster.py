@@ -19,11 +19,11 @@ from fixture.processes import Processes
 class Cluster:
     """Members n1, n2 and n3; n3 has a read-only console."""
 
-    def __init__(self, program, directory, size=3):
+    def __init__(self, program, directory, size=3, options=()):
         self.program = program
         self.directory = directory
         self.processes = Processes(Path(directory))
-        cluster = members.Cluster(program, self.processes, size, election_ms=None)
+        cluster = members.Cluster(program, self.processes, size, election_ms=None, options=options)
         self.members = {f'n{number + 1}': member for number, member in enumerate(cluster.members)}
         self.client = {name: member.client_url for name, member in self.members.items()}
         for name, member in self.members.items():

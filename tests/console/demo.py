@@ -21,6 +21,10 @@ class Demo:
     def ctl(self, *arguments, status=0):
         return run(self.directory / 'etcdctl', *arguments, status=status)
 
+    def attempt(self, *arguments):
+        """Return the output of a command whose status depends on the load of the machine."""
+        return subprocess.run([self.directory / 'etcdctl', *arguments], capture_output=True, text=True, timeout=TIMEOUT, check=False).stdout
+
 
 @contextlib.contextmanager
 def start_demo(programs):

@@ -39,10 +39,10 @@ def wait_until_settled(machine, state="announced"):
     wait_for(has_settled, f"the service of {machine.label} is {state}")
 
 
-def start_announcer(machine, *options):
+def start_announcer(machine, *options, ttl=9):
     """Announce `web`, which is healthy unless the file `down` exists."""
     check = ["--check", f"test ! -e {machine.root}/down", "--check-interval", "1", "--check-timeout", "6"]
-    return machine.start("announce", f"/services/web/{machine.label}", f"_{machine.label}", "--ttl", "9", *check, *options)
+    return machine.start("announce", f"/services/web/{machine.label}", f"_{machine.label}", "--ttl", str(ttl), *check, *options)
 
 
 def serve(machines, *options):

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from fixture.fleet import Fleet
-from fixture.processes import TIMEOUT, wait_for
+from fixture.processes import TIMEOUT, run, wait_for
 from test_announce_followers import assert_waits, read_service, start_announcer, wait_until_settled
 from test_reboot import Machine, is_announced
 
@@ -38,7 +38,7 @@ def write_lease(machine, keys=(), names=(), seconds=600, owner=0, **selection):
 
 
 def test_a_lease_withdraws_a_service_until_it_is_removed_or_expires(machine):
-    start_announcer(machine, "--ttl", "600")
+    start_announcer(machine, ttl=600)
     wait_until_settled(machine)
 
     for end in (Path.unlink, lambda _: write_lease(machine, keys=[KEY], seconds=2)):
@@ -63,7 +63,7 @@ def test_a_new_announcer_obeys_a_lease_and_stops_without_a_delay(machine):
 
 @pytest.mark.parametrize("is_interrupted", [False, True])
 def test_a_withheld_announcer_removes_the_key_of_another_only_after_an_interrupted_turn(machine, is_interrupted):
-    earlier = start_announcer(machine, "--ttl", "600")
+    earlier = start_announcer(machine, ttl=600)
     wait_until_settled(machine)
     earlier.kill()
     earlier.wait(TIMEOUT)
@@ -72,6 +72,23 @@ def test_a_withheld_announcer_removes_the_key_of_another_only_after_an_interrupt
     start_announcer(machine)
     wait_until_settled(machine, WITHDRAWN)
     assert is_announced(machine, KEY) != is_interrupted
+
+
+def test_no_turn_or_drain_withdraws_a_fact_or_waits_for_it(machine):
+    write_lease(machine, keys=[KEY], names=["web"])
+    announcer = start_announcer(machine, "--ignore-drain", "--stop-delay", "10m")
+    announcer.says("announcing")
+    wait_for(lambda: KEY in run(*machine.command("host", "show", machine.label)), "the host reports the fact")
+    assert not read_service(machine)
+
+    assert KEY not in run(*machine.command("host", "drain", machine.label))
+    other = machine.start("announce", "/services/db/n1", "up")
+    other.says("this host is drained")
+    assert is_announced(machine, KEY)
+
+    announcer.terminate()
+    assert announcer.wait(TIMEOUT) == 0
+    assert not is_announced(machine, KEY)
 
 
 def test_the_lease_of_another_user_has_no_effect(machine):
@@ -87,7 +104,7 @@ def test_a_lease_from_before_the_boot_has_no_effect(machine):
 
 
 def test_a_stop_during_a_turn_outlasts_an_outage(machine):
-    in_turn = start_announcer(machine, "--ttl", "3")
+    in_turn = start_announcer(machine, ttl=3)
     ordinary = machine.start("announce", "/services/db/n1", "up", "--ttl", "600")
     in_turn.says("announcing")
     ordinary.says("announcing")

@@ -3,6 +3,7 @@
 import contextlib
 import itertools
 import json
+import socket
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from http.client import HTTPConnection
@@ -12,6 +13,7 @@ import pytest
 from fixture.gateway import NoAnswer, Refused
 from fixture.hooks import HookHost
 from fixture.keys_file import PREFIX, Checkout
+from fixture.network import copy_bytes, spawn, speaks_http2
 from fixture.processes import TIMEOUT, wait_for
 
 pytestmark = pytest.mark.parametrize("api", ["v2", "v3"])
@@ -24,10 +26,20 @@ def intercepting(members, on_apply):
     request to apply, and returns its response, or None to lose it."""
     pending = [on_apply]
 
+    def find_port():
+        return next(member.client_port for member in members if member.is_running())
+
     class Relay(BaseHTTPRequestHandler):
+        def handle(self):
+            if not speaks_http2(self.connection):
+                super().handle()
+                return
+            with socket.create_connection(("127.0.0.1", find_port())) as server:
+                spawn(copy_bytes, self.connection, server)
+                copy_bytes(server, self.connection)
+
         def forward(self):
-            port = next(member.client_port for member in members if member.is_running())
-            with contextlib.closing(HTTPConnection("127.0.0.1", port, timeout=TIMEOUT)) as connection:
+            with contextlib.closing(HTTPConnection("127.0.0.1", find_port(), timeout=TIMEOUT)) as connection:
                 body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
                 connection.request(self.command, self.path, body, dict(self.headers))
                 response = connection.getresponse()
@@ -98,7 +110,8 @@ def test_no_read_and_no_file_has_half_of_a_change(programs, folder, processes, s
     def write(name):
         while not stop.is_set():
             number = next(numbers)
-            done = site.attempt("-o", "json", "apply", site.write(make_generation(number), name), "-m", str(number))
+            file = site.write(make_generation(number), name)
+            done = site.attempt("-o", "json", "apply", file, "--take-over", "-m", str(number))
             if done.returncode == 0:
                 applied[str(number)] = str(json.loads(done.stdout)["change"]["id"])
             else:

@@ -38,11 +38,13 @@ def host(programs, processes, member, site):
 
 
 def test_a_halted_change_is_undone(site, host):
-    assert site.ctl("apply", site.write(FIRST | {"value": "good"}), "--wait").endswith("1 changed\nn1: applied\n")
+    printed = site.ctl("apply", site.write(FIRST | {"value": "good"}), "--wait")
+    verdict = f"Change {site.list_changes()[0]['id']} succeeded. The file is in force on n1."
+    assert printed.endswith(f"1 changed\nn1: applied\n{verdict}\n")
     bad = site.write(FIRST | {"template": "bad"})
     done = site.attempt("-o", "json", "apply", bad, "--wait", "--undo-on-failure", "--timeout", "10m")
-    assert done.returncode == 5 and "was undone, which has ended the halt" in done.stderr, done
-    assert "rollout resume" not in done.stderr and "history --show" in done.stderr, done
+    assert done.returncode == 5 and "failed and was undone" in done.stderr, done
+    assert "rollout resume" not in done.stderr and "suspect" not in done.stderr, done
     printed, undo = json.loads(done.stdout), site.list_changes()[0]
     assert (undo["id"], undo["undoes"], host.read()) == (printed["undo"]["id"], printed["change"]["id"], "good")
     assert printed["wait"]["rollouts"][0]["halt"]["host"] == "n1" and printed["undoWait"]["complete"], printed
@@ -61,15 +63,17 @@ def test_a_halt_fails_later_jobs_and_undoes_none_of_them(site, host):
     error = site.ctl("apply", site.file, "--undo-on-failure", status=5)
     assert "was not undone" in error and "no state hook watches the changed keys of /other" in error, error
     assert site.diff() == ""
-    assert site.ctl("undo", change, "--wait").endswith("n1: applied\n") and host.read() == "first"
+    assert site.ctl("undo", change, "--wait").endswith(" succeeded. The earlier values are in force again on n1.\n")
+    assert host.read() == "first"
 
 
 def test_a_corrected_file_ends_a_halt(site, host, member):
     done = site.attempt("apply", site.write(FIRST | {"value": "bad"}), "--wait")
-    assert done.returncode == 5 and "the rollout is halted" in done.stderr and "failed on n1" in done.stderr, done
-    progress, failure = done.stderr.split("the rollout is halted")
-    assert "[0/1] n1: rolled back (exit 3)" in progress and (done.stdout + failure).count("n1: rolled back") == 1, done
-    assert site.ctl("apply", site.write(FIRST | {"value": "good"}), "--wait").endswith("n1: applied\n")
+    verdict = "failed, and the rollout is halted. It was not undone. Its values are in the store, and applied on no host.\n"
+    assert done.returncode == 5 and done.stderr.endswith(verdict), done
+    assert "[0/1] n1: rolled back (exit 3)" in done.stderr and done.stderr.count("\nn1: rolled back (exit 3)\n") == 1, done
+    assert "n1" not in done.stdout and done.stderr.count("etcdctl undo") == 1, done
+    assert site.ctl("apply", site.write(FIRST | {"value": "good"}), "--wait").endswith(" The file is in force on n1.\n")
     assert host.read() == "good" and "halted" not in member.ctl("rollout", "status")
 
 
@@ -82,7 +86,7 @@ def test_a_job_whose_values_no_host_has_tried_ends_as_the_later_change_does(site
     # Skip the queue, because the first change stays open while the new member waits for reports.
     said = site.ctl("apply", site.write(FIRST | {"value": "later"}), "--undo-on-failure", "--now", "--timeout", "0.1", status=5)
     later = site.list_changes()[0]
-    assert f"change {later['id']} is still in progress, and --undo-on-failure stays in effect" in said, said
+    assert f"Change {later['id']} is still in progress, and --undo-on-failure stays in effect" in said, said
 
     def wants_later_values():
         [rollout] = json.loads(site.ctl("-o", "json", "rollout", "status"))["rollouts"]
@@ -98,7 +102,7 @@ def test_a_job_whose_values_no_host_has_tried_ends_as_the_later_change_does(site
 def test_a_job_that_changes_nothing_fails_while_a_hook_without_rollout_does(programs, processes, site, member):
     site.apply(FIRST)
     HookHost(programs, processes, "n1", f"unix://{member.socket}", site.api).configure().start().wait_until_settled("first")
-    applied = "no change\nv3:/config/app (hook app): n1: applied\n"
+    applied = "no change\nv3:/config/app (hook app): n1: applied\nThe file is in force on n1.\n"
     wait_for(lambda: site.attempt("apply", site.file, "--wait").stdout == applied, "the host has reported its hook")
 
     site.ctl("apply", site.write({"value": "bad"}), "--wait", status=5)

@@ -63,7 +63,7 @@ def test_the_journal_from_before_the_rollback_outlasts_the_repair(member, host, 
 
     shown = host.ctl("host", "show", host.name)
     assert "in the step command: exit 3\n  | restarting\n  | -- journal of web --\n" in shown
-    assert shown.rstrip().endswith("| \\x1b[2Jread bad")
+    assert shown.endswith("| \\x1b[2Jread bad\n  That is over: the hook is up to date.\n")
     assert len(wait_for_failure(member, host.name, "command")["output"]) <= len("restarting\n") + 4096
 
 
@@ -164,11 +164,11 @@ def test_doctor_warns_of_a_pause(member, host, client):
 
 def test_a_template_warning_is_shown_everywhere_and_fails_nothing(member, host, client):
     status_before = client.attempt("doctor").returncode
-    host.put("4711")
-    host.configure(templates=[{"dest": str(host.file), "inline": "{{ get('/config/app/value') * 2 }}"}])
-    host.start().wait_for("up to date", "47114711")
-    host.put("4712")
-    host.wait_for("up to date", "47124712")
+    host.put("[4711]")
+    host.configure(templates=[{"dest": str(host.file), "inline": "{{ get('/config/app/value') | to_json }}"}])
+    host.start().wait_for("up to date", '"[4711]"')
+    host.put("[4712]")
+    host.wait_for("up to date", '"[4712]"')
     wait_for_report(member, lambda hook: hook.get("warnings") and hook["state"] == "up to date")
 
     [warning] = host.read_status()["warnings"]

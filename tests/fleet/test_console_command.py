@@ -98,7 +98,7 @@ def test_a_new_profile_shows_an_undone_and_a_running_change(site, console, page)
     page.click("#to-changes")
     row = f"[data-change='{failed['id']}']"
     time = failed["time"].replace("T", " ")
-    for text in "admin.production", time, MARKUP, f"failed; undone by change {undo['id']}", "w2 shop: failed", "1 failed, 1 halted":
+    for text in "admin.production", time, MARKUP, f"failed; undone by change {undo['id']}", "w2 shop: rejected", "1 rejected, 1 not changed":
         page.wait_text(row, text)
     assert page.evaluate("!window.hacked && !document.querySelector('[data-change] :is(img, b)')")
 
@@ -187,6 +187,38 @@ def test_the_other_views_work_and_follow_writes(site, console, page):
     page.open(f"{console.url}#v3/leases")
     page.wait_text("#v3-rows", lease)
     assert not [text for _, text in page.messages if "403 (" in text]
+
+
+def test_a_lock_and_a_failed_backup_of_an_enrolled_host_are_shown(site, console, page):
+    host = site.hosts["w1"]
+    site.ctl("role", "grant", "production.host", "--path", "/locks/*", "--readwrite")
+    holder = site.processes.start("lock", *host.enter, "etcdctl", "lock", "/locks/nightly", "--", "sleep", "infinity")
+    try:
+        page.open(f"{console.url}#locks")
+        page.wait_text("#hosts-table .group", "/locks/nightly held by w1")
+        check_page(page, "site-lock")
+    finally:
+        kill_tree(holder)
+
+    def report_backup(result):
+        host.run("sh", "-ec", f"mkdir -p /run/backup; echo {result} >/run/backup/.last-result; touch /run/backup/.last-success")
+        host.run("env", "ETCDCTL_BACKUP_STATE=/run/backup", "etcdctl", "host", "report")
+
+    problem = "w1: backup etcd-backup: failed"
+    report_backup("exit-code")
+    page.wait_text("#problems", problem)
+    page.click("#problems a")
+    page.wait_text(".findings", "journalctl -u etcd-backup")
+    assert problem in site.attempt("doctor").stdout
+    check_page(page, "site-failed-backup")
+
+    # The reports of hosts need the role root.
+    reader = Console(site.add_client("onlooker", "production.plan"))
+    status, body = reader.request("GET", "/mod/dashboard/problems")
+    assert status == 200 and "backup" not in body
+
+    report_backup("success")
+    page.wait('!document.body.innerText.includes("etcd-backup")')
 
 
 def test_older_changes_are_on_the_next_page(site, console, page):

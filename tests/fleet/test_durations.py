@@ -58,3 +58,19 @@ def test_a_cloud_config(programs, folder):
     written = "".join(path.read_text() for path in root.rglob("*") if path.is_file())
     for text in ["ELECTION_TIMEOUT=2s", "REMOVE_DELAY=1h", "ANNOUNCE_TTL=120", "timeout: 5m", "debounce: 2s"]:
         assert text in written
+
+
+def test_a_cloud_config_with_the_other_forms_that_earlier_releases_accept(programs, folder):
+    file, root = folder / "user-data", folder / "root"
+    coreos = {
+        "etcd": {"peer-election-timeout": "PT2S", "cluster-remove-delay": "0.333h"},
+        "announce": [{"unit": "web.service", "value": "v", "ttl": "PT90S"}],
+        "exec-watch": [{"name": "h", "key": "/a", "command": "true", "timeout": "00:01:30"}],
+    }
+    file.write_text(f"#cloud-config\ncoreos: {json.dumps(coreos)}\n")
+    root.mkdir()
+    run(programs / "etcd-cloudinit", "--root", root, "--from-file", file)
+
+    written = "".join(path.read_text() for path in root.rglob("*") if path.is_file())
+    for text in ["ELECTION_TIMEOUT=PT2S", "REMOVE_DELAY=0.333h", "ANNOUNCE_TTL=90", "00:01:30"]:
+        assert text in written

@@ -41,7 +41,10 @@ def test_a_revoked_host_holds_nothing(programs, processes):
     assert member.ctl("ls", f"{LOCKS}/hosts") == f"{LOCKS}/hosts/b2\n"
     index = set_key(member, 2)
     assert (take_step(member, "ask", index), take_step(member, "applied", index)) == ("accepted", "accepted")
-    assert "applied on 1 host" in member.ctl("rollout", "wait", "/config/app")
+    assert [(host["name"], host["appliedIndex"]) for host in list_records(member)["rollouts"][0]["hosts"]] == [("n1", index)]
+    # A wait also needs each hook to confirm that it has read its keys again, which these steps never do.
+    awaited = member.ctl("rollout", "wait", "/config/app", "--timeout", "0.5", status=5)
+    assert "n1" in awaited and "w1" not in awaited
     hold(member, {"a1": "w1"})
     wait_for(lambda: read_lock(member) == (1, []), "the leader completes a revocation")
 

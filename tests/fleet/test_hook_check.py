@@ -18,7 +18,7 @@ from fixture.processes import TIMEOUT, run, wait_for
 VALUE = "{{ get('/config/app/value') }}"
 
 # It waits while the file pause-VALUE exists, and refuses the value `invalid`.
-CHECK = """read -r value _ <app.conf; echo "$HOST checks $value" >>"$JOURNAL"
+CHECK = """set +e; read -r value _ <app.conf; echo "$HOST checks $value" >>"$JOURNAL"
 while [ -e "pause-$value" ]; do sleep 0.1; done
 [ "$value" != invalid ]
 """
@@ -172,10 +172,12 @@ def test_a_command_that_fails_after_the_check_is_rolled_back(host):
 
 
 def test_hook_check_warns_of_checks_that_cannot_work(host):
-    def read_warnings(**settings):
+    def read_warnings(status=0, **settings):
         host.configure(**settings)
         command = [*host.etcdctl, "hook", "check", "--dir", host.hook_file.parent]
-        return subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT, check=True).stderr
+        done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT, check=False)
+        assert done.returncode == status, done
+        return done.stderr
 
     host.put("one")
     checked = {"dest": str(host.file), "inline": VALUE, "check": "test -s {{path}}"}
@@ -186,6 +188,5 @@ def test_hook_check_warns_of_checks_that_cannot_work(host):
     assert read_warnings(templates=[checked, other], check="true") == ""
     assert "no-such-checker" in read_warnings(check=["no-such-checker"])
 
-    warnings = read_warnings(command="cat {{path}}", verify=["cat", "{{ path }}"], check="cat {{path}}")
-    for name in ("`command`", "`verify`", "the hook-level `check`"):
-        assert f"stays literal in {name}" in warnings
+    for setting, name in ("command", "`command`"), ("verify", "`verify`"), ("check", "the hook-level `check`"):
+        assert f"error: {{{{path}}}} stays literal in {name}" in read_warnings(1, **{setting: "cat {{ path }}"})

@@ -208,9 +208,9 @@ def test_a_template_that_is_being_copied_is_not_deployed_empty(host):
     host.wait_for_count("serves", "two")
     assert host.count("begins", "") == 0
 
-    # A template that stays empty is meant to be.
     source.write_text("")
-    host.wait_for_count("serves", "")
+    host.wait_for("failing", "two", "its source is empty")
+    assert host.count("begins", "") == 0
 
 
 def test_a_file_that_cannot_be_replaced_does_not_block_the_hook_after_a_revert(host):

@@ -155,8 +155,9 @@ def test_a_hook_that_only_its_host_finds_invalid_fails_each_wait(site):
     site.add_host("w1")
     file = site.commit(site.make_hook(user="no-such-user"))
 
-    for _ in "the change", "the repeated job":
-        assert f"{KEY} (hook hooks-from): failed on w1: invalid hook" in site.ctl("apply", file, "--wait", status=5)
+    # The first job writes the change, and the second finds the keys unchanged.
+    for failure in "w1: failed (invalid hook", "failed on w1: invalid hook":
+        assert f"{KEY} (hook hooks-from): {failure}" in site.ctl("apply", file, "--wait", status=5)
     assert f"w1: hook {KEY}: invalid hook" in site.list_findings("problem")
 
 

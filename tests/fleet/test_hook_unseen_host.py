@@ -18,10 +18,15 @@ def test_a_wait_is_refused_if_it_cannot_see_the_callers_hook(programs, processes
     for host in seen, unseen:
         host.configure().start().wait_for("up to date", "one")
 
+    def ctl(host, *arguments, status=0):
+        return run("unshare", "--mount", "sh", "-ec", ON_HOST, host.state, *host.etcdctl, *arguments, status=status)
+
     def write(host, value, status):
-        command = [*host.etcdctl, "set", "/config/app/value", value, "--undo-on-failure"]
-        return run("unshare", "--mount", "sh", "-ec", ON_HOST, host.state, *command, status=status)
+        return ctl(host, "set", "/config/app/value", value, "--undo-on-failure", status=status)
 
     assert "a wait cannot see the hook app of this host" in write(unseen, "two", REFUSED)
     assert seen.ctl("get", "/config/app/value").strip() == "one"
     assert "applied" in write(seen, "three", 0)
+
+    assert "no --wait or automatic undo includes this host" in ctl(unseen, "hook", "status")
+    assert "warning" not in ctl(seen, "hook", "status")

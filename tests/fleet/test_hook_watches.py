@@ -1,6 +1,7 @@
 """The watches of hooks: shared liveness checks, resuming without a listing, and one state from the events of several keys."""
 
 import json
+import re
 import shutil
 import signal
 import time
@@ -59,17 +60,20 @@ class Site:
         with self.gateway.send("POST", "/v2/txn", json.dumps({"then": steps}), {"Content-Type": "application/json"}) as response:
             assert response.read()["succeeded"]
 
-    def to_wire(self, text):
-        return encode(text) if self.api == "v3" else text
-
     def count_listings(self):
-        return self.tap.count_responses(self.to_wire(BALLAST))
+        return self.tap.count_responses(BALLAST)
 
     def wait_for(self, value):
         self.host.wait_for_count("serves", value)
 
     def wait_for_watches(self, count):
-        wait_for(lambda: self.tap.count_responses("chunked") >= count, f"{count} watches are open")
+        # In protobuf, a v3 response ends its header with the Raft term (field 4), and `created` (field 3) follows.
+        opening = rb"\x20.\x18\x01" if self.api == "v3" else rb"chunked"
+
+        def count_watches():
+            return sum(len(re.findall(opening, connection.responses, re.DOTALL)) for connection in self.tap.connections)
+
+        wait_for(lambda: count_watches() >= count, f"{count} watches are open")
 
     def list_served(self):
         return [value for _, event, value in self.host.read_journal() if event == "serves"]
@@ -118,7 +122,7 @@ def test_half_of_a_transaction_is_never_rendered(site):
     site.start()
 
     for left, right in [("2", "2"), ("3", None)]:
-        site.tap.hold(site.to_wire("/right/value"))
+        site.tap.hold("/right/value")
         site.write({"/left/value": left, "/right/value": right})
 
         # Give a faulty hook the time to render what it has.
@@ -235,6 +239,25 @@ def test_all_watches_share_one_check_and_one_attempt(site):
     assert len(site.tap.connections) - connections <= 3 + (time.monotonic() - began)
 
     site.member.process.send_signal(signal.SIGCONT)
+    site.write({"/left/value": "2"})
+    site.wait_for("2+1")
+
+
+@pytest.mark.parametrize("api", ["v3"])
+def test_v3_watches_share_connections_and_a_blocked_hook_stalls_no_other(site):
+    for number in range(120):
+        site.add_event_hook(f"hook{number}", "/quiet", "v3")
+    blocked = site.host.hook_file.with_name("blocked.yaml")
+    blocked.write_text(json.dumps({"api": "v3", "key": "/busy", "recursive": True, "command": "sleep 600"}))
+    blocked.chmod(0o644)
+    site.start()
+    site.wait_for_watches(123)
+
+    # A connection takes 100 calls, and the probes of starting watches count too.
+    assert len([one for one in site.tap.connections if one.requests.startswith(b"PRI")]) <= 4
+
+    for number in range(200):
+        site.write({f"/busy/{number}": "x" * 50_000})
     site.write({"/left/value": "2"})
     site.wait_for("2+1")
 

@@ -108,7 +108,9 @@ def test_a_wrong_first_version_stops_at_one_host_and_can_be_corrected(pair):
 
     for host in pair.hosts:
         wait_for(lambda host=host: not (host.state / "hooks-from.json").exists(), "the undo removes the hook")
-    assert len(set(pair.read_steps())) == 1
+    # The rollback removes the new file, and runs the command again.
+    [(host, *first), second] = pair.read_steps()
+    assert (first, second) == (["wrong", "A1"], (host, "wrong", ""))
 
     assert sorted(pair.change(pair.to_hook())) == pair.on_each("start", "A1")
 

@@ -196,7 +196,7 @@ def test_a_user_who_may_not_read_the_other_keyspace_is_warned(site):
     waiter.says("held in the v3 keyspace")
     site.end("a", holder)
     site.end("b", waiter)
-    assert "role grant ROLE --key both/job/ --prefix --read" in waiter.log()
+    assert "v3 role grant-permission ROLE read both/job/ --prefix" in waiter.log()
 
 
 def test_tls_and_an_etcd_without_v2(site, start_cluster):

@@ -72,7 +72,9 @@ def test_a_replaced_laptop_has_a_new_key(fleet):
     save = ["snapshot", "save", fleet.folder / "backup"]
     for command in [["get", "/a"], ["set", "/a", "1"], ["v3", "get", "/a"], ["host", "list"], save]:
         error = fleet.ctl(*member.to_client_options(copy), *command, status=4)
-        assert "refused with status 403: the host adm was revoked" in error
+        # gRPC has a status of its own.
+        status = "" if command[0] == "v3" else "refused with status 403: "
+        assert f"{status}the host adm was revoked" in error
     member.ctl("host", "forget", "adm")
     member.ctl("host", "add", "adm", "--role", "typo", "--dir", files, status=4)
     assert export_public_key(files) == export_public_key(copy), "a refusal changes no file"

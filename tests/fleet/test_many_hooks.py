@@ -6,6 +6,7 @@ from fixture.backends import Site
 from fixture.fleet import request
 from fixture.hook_group import HOOKS, HookGroup
 from fixture.keys_file import PREFIX
+from fixture.pipeline import BALANCER, Pipeline
 from fixture.processes import TIMEOUT, wait_for
 
 NAMES = [f"service{number:03}" for number in range(200)]
@@ -60,6 +61,23 @@ def test_a_failure_of_the_last_of_200_hooks_is_undone(programs, processes):
     assert apply("v: bad") == 5
     assert group.ctl("get", f"{PREFIX}/{NAMES[-1]}/vars.yml").strip() == "v: good"
     assert (folder / f"{NAMES[-1]}-a.j2").read_text() == "good"
+
+
+def test_a_change_fails_with_the_reason_if_its_hook_is_one_too_many(programs, processes):
+    ci = Pipeline(programs, processes)
+    host = ci.add_host("w1")
+    for number in range(255):
+        hook = {"key": BALANCER, "templates": [{"dest": str(host.folder / f"{number}.conf"), "inline": "x"}]}
+        hook |= {"rollout": {"at-once": 1}, "healthy-for": 0}
+        host.hook_file.with_name(f"other{number}.yaml").write_text(json.dumps(hook))
+    wait_for(lambda: len(ci.fetch("/v2/rollouts")["rollouts"]) == 256, "all hooks are registered", timeout=5 * TIMEOUT, interval=1)
+
+    key = "/config/last/value"
+    hook = {"key": key, "templates": [{"dest": str(host.folder / "last.conf"), "inline": "x"}], "rollout": {"at-once": 1}}
+    host.hook_file.with_name("last.yaml").write_text(json.dumps(hook))
+    ci.wait_for_report(host, key)
+    assert "256 rollouts of one host" in ci.member.ctl("set", key, "new", "--undo-on-failure", status=5)
+    assert "257 hooks take turns" in host.hook("check", "--dir", host.hook_file.parent, status=1)
 
 
 def test_an_incomplete_report_confirms_nothing(programs, processes):

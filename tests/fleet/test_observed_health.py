@@ -42,7 +42,8 @@ def test_the_peer_of_a_dead_host_restarts_only_after_an_override(programs, proce
     assert site.list_restarts("second") == []
     assert LAST_INSTANCE in site.run_advice(status, "rollout override")
     assert job.wait(TIMEOUT) == 0
-    assert processes.read_log("apply-output").endswith("w1: applied\nw2: silent, not waited for\n")
+    printed = processes.read_log("apply-output")
+    assert "\nw1: applied\nw2: silent, not waited for\nChange " in printed and printed.endswith(" in force on 1 of 2 hosts.\n")
     assert last.read_served() == "second"
 
     # The override was for one change.
@@ -89,7 +90,8 @@ def test_a_down_host_goes_first_although_it_asks_last(programs, processes):
 
     assert job.wait(TIMEOUT) == 0
     assert site.list_restarts("second") == ["w2", "w1"]
-    assert processes.read_log("apply-output").endswith("1 changed\nw1: applied\nw2: applied\n")
+    printed = processes.read_log("apply-output")
+    assert "1 changed\nw1, w2: applied\nChange " in printed and printed.endswith(" in force on both hosts.\n")
     progress = processes.read_log("apply").splitlines()
     assert progress[-1].startswith("[2/2] "), progress
 

@@ -22,7 +22,7 @@ def test_a_failure_after_the_hold_leaves_two_of_five_healthy_and_is_undone(progr
 
     said = processes.read_log("apply")
     assert job.returncode == 5 and "went down after the host had passed" in said, said
-    assert "was undone, which has ended the halt" in said, said
+    assert "failed and was undone. " in said, said
     assert len(site.list_restarts("late")) <= 3
     assert site.list_served() == ["first"] * 5
 

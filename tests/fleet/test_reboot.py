@@ -425,6 +425,8 @@ def test_a_standby_that_cannot_forward_still_locks_announces_and_is_drained(prog
         wait_for(lambda host=host: host.try_read()[0] == (307 if host is standby else 404), f"{host.label} serves")
     etcdctl = [programs / "etcdctl", "--ca-file", tls / "ca.crt", "-C", f"unix://{standby.socket}"]
     check_jobs_and_announcers_work(processes, "standby", *etcdctl)
+    run(*etcdctl, "v3", "put", "through", "standby")
+    assert members[0].ctl("v3", "get", "through") == "through\nstandby\n"
     members[0].ctl("host", "drain", standby.label, "--force")
     wait_for(lambda: "this host is drained" in processes.read_log("standby-announce"), "it follows the drain")
 

@@ -96,8 +96,8 @@ def test_a_failure_halts_until_resume(member, worker):
     assert take_step(member, "ask", index)["wait"]["kind"] == "halted"
     assert list_records(member)["revision"] == revision, "waiting writes nothing"
     errors = worker.ctl("rollout", "wait", "/config/app/", status=5)
-    assert "w1: rolled back (verify: exit 7)" in errors and "n1: halted" in errors
-    assert f"halted, since index {index} failed on w1" in member.ctl("rollout", "status")
+    assert "w1: rolled back (verify: exit 7)" in errors and "n1: not changed" in errors
+    assert "halted, since the hook failed on w1" in member.ctl("rollout", "status")
     assert call(worker.as_root(), "GET", "/v2/self")[0] == 200
     assert request(worker.as_root(), "POST", "/v2/rollouts/resume", APP)[0] >= 400
     assert "resumed" in member.ctl("rollout", "resume", "/config/app")

@@ -103,6 +103,21 @@ def check_access(fleet):
     assert "access is refused" in as_client(fleet, "stolen", "get", "/config/app/value", status=2)
 
 
+def test_keys_from_before_version_5(programs, processes):
+    """The cluster has only the digests of such keys, and no dates of their enrolments."""
+    fleet = unpack(programs, processes, RELEASES["0.2.0"], "fleet")
+    member, read = start_member(fleet), ["get", "/config/app/value"]
+
+    member.ctl("host", "forget", "stolen")
+    assert "revoked for good" in as_client(fleet, "stolen", "--no-sync", *read, status=4)
+
+    renew = ["host", "add", "laptop", "--dir", fleet.folder / "renewed"]
+    assert "only etcd.ca is written" in fleet.read_warnings(*renew)
+    assert as_client(fleet, "laptop", *read) == "bad\n"
+    wait_for(lambda: fleet.read_warnings(*renew) == "", "the cluster has learned the public key")
+    assert [fleet.list_hosts()["laptop"][field] for field in ["enrolled", "expiry"]] == [None, None]
+
+
 def read_json(member, path):
     status, body = request(member.as_root(), "GET", path)
     assert status == 200, body
@@ -230,7 +245,7 @@ def test_a_busy_fleet_finishes_its_work_and_repeats_no_command(busy_fleet, open_
 
 def count_halted_hooks(member):
     """Count only what the hooks report. The notes about rollouts come from the stored records."""
-    return len(re.findall(r"(?<!rollout )\b\w+: (?:rolled back|halted)", member.ctl("host", "list")))
+    return len(re.findall(r"(?<!rollout )\b\w+: (?:rolled back|not changed)", member.ctl("host", "list")))
 
 
 def list_halts(rollouts):

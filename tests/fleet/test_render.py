@@ -88,7 +88,7 @@ def test_hooks_in_keys_are_strict_and_read_no_local_file(checkout):
     done = checkout.render("hooks.yaml", "--hooks-from", "/hooks/web", "-o", "json", status=1)
 
     results = {result["name"]: result for result in json.loads(done.stdout)["hooks"]}
-    assert "/c/workers" in results["lax"]["warnings"][0]
+    assert results["lax"]["warnings"] == []
     assert "/c/workers" in results["strict"]["error"]
     assert "cannot read a local file" in results["local"]["error"]
     assert read_files(checkout.out) == {"lax": (b"44", 0o644), "path": (b"unset", 0o644)}

@@ -2,6 +2,7 @@
 
 import json
 
+import pytest
 from fixture.keys_file import PREFIX
 from fixture.pipeline import Pipeline
 from fixture.processes import wait_for
@@ -18,7 +19,7 @@ def test_each_present_host_runs_the_command_once_and_in_turn(programs, processes
     hosts = [ci.add_host("w1"), ci.add_host("w2")]
     as_reader = ci.member.to_client_options(ci.fleet.add_client("viewer", "reader"))
     assert "write permission" in ci.fleet.ctl(*as_reader, "restart", "app", status=4)
-    assert "no hook typo" in ci.ctl("restart", "typo", status=4)
+    assert "no host reports a state hook typo" in ci.ctl("restart", "typo", status=4)
 
     before = len(hosts[0].read_journal())
     assert "w1: restarted\nw2: restarted\n" in ci.ctl("restart", "app")
@@ -54,3 +55,46 @@ def test_a_failure_halts_the_other_host_until_a_retry_passes(programs, processes
         fault.unlink()
     wait_for(lambda: list_restarts(ci) == [("ci", "succeeded")], "the restart continues", interval=0.5)
     assert [host.count("serves", "first") for host in hosts] == [2, 2]
+
+
+@pytest.mark.parametrize("on_failure", ["continue", "rollback"])
+def test_a_hook_without_turns_runs_its_command_again(programs, processes, on_failure):
+    ci = Pipeline(programs, processes, size=3)
+    hosts = [ci.add_host(name, rollout=None, on_failure=on_failure) for name in ("w1", "w2")]
+    as_reader = ci.member.to_client_options(ci.fleet.add_client("viewer", "reader"))
+    assert "write permission" in ci.fleet.ctl(*as_reader, "restart", "app", status=4)
+
+    for count in 2, 3:
+        assert ci.ctl("restart", "app") == "w1: restarted\nw2: restarted\n"
+        assert [host.count("serves", "first") for host in hosts] == [count, count]
+
+    # The order is still on its way to the hosts, but a restarted hook knows that it has followed it.
+    hosts[0].kill()
+    hosts[0].start().wait_for("up to date", "first")
+    fault = hosts[1].flag("fail-first")
+    assert "not restarted: w2" in ci.ctl("restart", "app", status=5)
+    assert hosts[0].count("serves", "first") == 4
+
+    fault.unlink()
+    hosts[1].wait_for("up to date", "first")
+
+
+def test_a_restart_does_not_bring_back_rolled_back_values(programs, processes):
+    ci = Pipeline(programs, processes)
+    host = ci.add_host("w1", rollout=None)
+    ci.ctl("set", f"{PREFIX}/value", "bad")
+    host.wait_for("rolled back", "first")
+
+    assert "not restarted: w1" in ci.ctl("restart", "app", status=5)
+    assert host.count("begins", "bad") == 1
+
+
+def test_a_hook_without_files_can_be_restarted_but_none_without_a_command(programs, processes):
+    ci = Pipeline(programs, processes)
+    command = 'echo "$HOST begins once" >>"$JOURNAL"'
+    host = ci.add_host("w1", rollout=None, templates=None, on_failure=None, once=True, command=command)
+    ci.add_host("w2", rollout=None, on_failure=None, command=None)
+
+    done = ci.attempt("restart", "app")
+    assert (done.returncode, done.stdout) == (5, "w1: restarted\nw2: not restarted (the hook has no `command`)\n")
+    assert host.count("begins", "once") == 2

@@ -20,12 +20,16 @@ http {
   log_format short '$status $request_method $uri';
   access_log requests short;
   server {
-    listen 127.0.0.1:PORT;
+    # Only with TLS does one port of nginx 1.22 serve both versions of HTTP.
+    listen 127.0.0.1:PORT ssl http2;
+    ssl_certificate proxy.crt;
+    ssl_certificate_key proxy.key;
     root .;
     if (-f $document_root/429) { return 429; }
     if (-f $document_root/502) { return 502; }
     if (-f $document_root/503) { return 503; }
     EXTRA
+    location /etcdserverpb. { grpc_pass 127.0.0.1:MEMBER; }
     location / { proxy_pass http://127.0.0.1:MEMBER; }
   }
 }
@@ -36,12 +40,16 @@ JOB = ["--ttl", "600", "--", "sh", "-c", "echo running; until [ -e end ]; do sle
 class Proxied(Machine):
     """The host of a single member, whose commands know only its nginx."""
 
-    def __init__(self, programs, processes, extra=""):
+    def __init__(self, programs, processes, extra="", has_http2=True):
         super().__init__(Fleet(programs, processes, 1, logging=()).members[0].start().wait_until_served(), processes)
         [port] = free_ports(1)
-        self.endpoints, self.socket = f"127.0.0.1:{port}", self.root / "no.sock"
+        self.endpoints, self.socket = f"https://127.0.0.1:{port}", self.root / "no.sock"
+        self.trust = ["--ca-file", self.root / "proxy.crt"]
+        run("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=proxy",
+            "-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=CA:FALSE",
+            "-keyout", self.root / "proxy.key", "-out", self.root / "proxy.crt")
         config = NGINX.replace("PORT", str(port)).replace("MEMBER", str(self.host.port)).replace("EXTRA", extra)
-        (self.root / "nginx.conf").write_text(config)
+        (self.root / "nginx.conf").write_text(config if has_http2 else config.replace(" http2;", ";"))
         processes.start("nginx", "nginx", "-p", self.root, "-c", "nginx.conf", "-e", "stderr")
 
         def is_listening():
@@ -51,7 +59,7 @@ class Proxied(Machine):
         wait_for(is_listening, "nginx listens")
 
     def command(self, *arguments):
-        return ["/usr/bin/env", f"ETCDCTL_STATUS_SOCKET={self.socket}", *super().command("--no-sync", *arguments)]
+        return ["/usr/bin/env", f"ETCDCTL_STATUS_SOCKET={self.socket}", *super().command("--no-sync", *self.trust, *arguments)]
 
     def ctl(self, *arguments):
         return run(*self.command(*arguments))
@@ -79,7 +87,7 @@ def machine(programs, processes):
 
 
 def test_a_drain_stops_announcers_and_jobs(machine):
-    with machine.outage("GET /v2/keys/services/a", "POST /v3/"):
+    with machine.outage("GET /v2/keys/services/a", "OPTIONS /version"):
         announcers = [machine.start("announce", "/services/a", "up", "--api", api) for api in ("v2", "v3")]
     holder = machine.start("lock", "/job", *JOB)
     holder.says("running")
@@ -116,7 +124,7 @@ def test_locks_are_released_and_passed_on(machine, folder):
     wait_for(lambda: len(machine.read_node("/job")["nodes"]) == 3, "it is queued")
     with machine.outage("GET /v2/keys/job"):
         machine.host.ctl("rm", next(node["key"] for node in machine.read_node("/job")["nodes"] if node["value"] == "gap"))
-    with machine.outage("DELETE /v2/keys/job/", "POST /v3/"):
+    with machine.outage("DELETE /v2/keys/job/", "OPTIONS /version"):
         (folder / "end").touch()
     assert [(job.wait(TIMEOUT), job.log()) for job in jobs] == [(0, "running\n")] * 3
     assert machine.ctl("ls", "/job") + machine.ctl("v3", "get", "--prefix", "/v3") == ""
@@ -125,6 +133,7 @@ def test_locks_are_released_and_passed_on(machine, folder):
 @pytest.mark.parametrize("api", ["v2", "v3"])
 def test_a_rollout_completes(machine, programs, processes, api):
     host = HookHost(programs, processes, "n1", machine.endpoints, api)
+    host.etcdctl += machine.trust
     host.put("first")
     host.configure(rollout={"at-once": 1}).start().wait_until_settled("first")
     hold = host.flag("hold-two")
@@ -170,8 +179,9 @@ def test_the_socket_tells_the_drain_if_the_proxy_hides_the_host(programs, proces
 def test_root_reports_at_the_packaged_socket_of_the_same_cluster(machine, programs, processes, start_cluster):
     script = 'mount -t tmpfs none /run; mkdir /run/etcd; ln -s "$0" /run/etcd/client.sock; exec "$@"'
     etcdctl = ["unshare", "--mount", "sh", "-ec", script, machine.host.socket, programs / "etcdctl"]
-    for name, endpoint in ("foreign", start_cluster(size=1).members[0].client_url), ("own", machine.endpoints):
-        processes.start(name, *etcdctl, "-C", endpoint, "announce", f"/{name}", "up")
+    foreign = start_cluster(size=1).members[0].client_url
+    for name, options in ("foreign", ["-C", foreign]), ("own", ["-C", machine.endpoints, *machine.trust]):
+        processes.start(name, *etcdctl, *options, "announce", f"/{name}", "up")
         wait_for(lambda name=name: "announcing" in processes.read_log(name), f"{name} announces")
     machine.wait_for_report("services", "/own", "announced")
     assert machine.list_states("services") == [("/own", "announced")]
@@ -184,3 +194,9 @@ def test_the_only_endpoint_is_asked_by_name_after_a_slow_failure(programs, proce
     announcer.says("announcing")
     machine.host.ctl("host", "drain", "n1", "--force")
     announcer.says("this host is drained")
+
+
+def test_a_proxy_without_http2_serves_v2_and_is_named_for_v3(programs, processes):
+    machine = Proxied(programs, processes, has_http2=False)
+    assert machine.ctl("lock", "/job", "--", "echo", "locked") == "locked\n"
+    assert "does not serve the v3 API over gRPC" in run(*machine.command("v3", "get", "a"), status=4)

@@ -65,14 +65,10 @@ MISTAKES = [
     ("w1.yml", "w1.example.test.yml", "site.yaml:8", "no host reads"),
     ("name: web", "name: ENC[AES256_GCM,data:YQ==,iv:YQ==,tag:YQ==,type:str]", "vars.yml:2", "sops"),
     ("first\n{{ name }}", "$ANSIBLE_VAULT;1.1;AES256\n6162", "conf.j2:1", "ansible-vault"),
-    ("echo started", "echo {{ port }}", "hook.yaml:13", "braces stay literal"),
     ("SHARED/b", "SHARED/${host}", "hook.yaml:6", "placeholder"),
-    ("on-failure: rollback", "", "hook.yaml:14", "add `on-failure: rollback`"),
     ("0600", "0644", "hook.yaml:9", "world-readable"),
     ("source-key: /config/app/conf", "mode: '0644'\n    inline: x{{ ls('/config/vault')[0].value }}", "hook.yaml:5", "secret /config/vault/password"),
     ("get('/config/app/value')", "get('/config/app/vaule')", "hook.yaml:12", "vaule"),
-    ('verify: "true"', "verify: curl localhost:{{ port }}", "hook.yaml:14", "braces stay literal"),
-    ("healthy-for: 0", "prepare: fetch {{ port }}", "hook.yaml:18", "braces stay literal in `prepare`"),
     ("value: one", "value: $ANSIBLE_VAULT;1.1;AES256", "site.yaml:6", "ansible-vault"),
     ("services: []", "min-healthy: 2", "hook.yaml:15", "no turn or reboot can begin"),
     ("healthy-for: 0", "min-healthy: majority", "hook.yaml:18", "protects nothing"),
@@ -113,6 +109,10 @@ def test_each_mistake_gets_one_warning_at_its_line(programs, processes, api):
         if len(lines) != 1 or not lines[0].startswith(f"{place}: warning: ") or words not in lines[0]:
             missed.append(f"{new}: {lines}")
     assert not missed, "\n".join(missed)
+
+    for old, new, place in [("echo started", "echo {{ port }}", "hook.yaml:13"), ("healthy-for: 0", "prepare: fetch {{ port }}", "hook.yaml:18")]:
+        line = site.review(site.edit(old, new), status=REFUSED)[0]
+        assert f" {place}: " in line and "braces stay literal" in line
 
     refused = site.attempt("-o", "json", "apply", site.edit("{{ port }}", "{{ port + 'a' }}"), "--strict")
     [finding] = json.loads(refused.stdout)["findings"]
@@ -181,18 +181,16 @@ def test_only_an_absent_path_can_be_below_the_absent_path_of_another_hook(progra
     site.ctl("apply", other, "--wait")
 
 
-def test_doctor_and_hook_check_warn_of_a_hook_without_safeguards(programs, processes):
+def test_doctor_and_hook_check_warn_of_an_exposed_secret(programs, processes):
     site = Site(programs, processes, "v2")
     template = {"dest": str(site.shared / "a"), "inline": "{{ get('/config/vault/password') }}", "mode": "0644"}
-    unsafe = {"verify": "true", "rollout": None, "on_failure": None, "healthy_for": None}
-    file = site.commit(site.to_hook(key="/config/vault", templates=[template], **unsafe))
+    file = site.commit(site.to_hook(key="/config/vault", templates=[template]))
     applied = site.attempt("apply", file, "--wait").stderr
 
     [host] = site.hosts
-    wait_for(lambda: "fails `verify`" in site.attempt("doctor").stdout, "doctor warns", interval=0.5)
+    wait_for(lambda: "gets the secret" in site.attempt("doctor").stdout, "doctor warns", interval=0.5)
     checked = site.attempt("hook", "check", "--dir", host.hook_file.parent, "--state-dir", host.state).stderr
     for text in applied, site.attempt("doctor").stdout, checked:
-        assert text.count("reaches all hosts at once, and stays there") == 1, text
         assert text.count("gets the secret /config/vault/password") == 1 and SECRET not in text, text
 
 

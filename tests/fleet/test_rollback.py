@@ -59,7 +59,7 @@ def test_verify_restores_foreign_files_and_all_statuses_name_it(host):
     link.symlink_to("elsewhere")
     templates = [{"dest": str(path), "inline": "new", "mode": "0666"} for path in (host.file, link, new)]
     host.put("x")
-    host.configure(templates=templates, command=None, verify="grep -q old app.conf", timeout=1).start()
+    host.configure(templates=templates, command=None, verify="grep -q old app.conf", timeout=1, rollout=False).start()
     host.wait_for("rolled back", "old", "verify: ")
     assert (host.file.stat().st_mode & 0o777, link.readlink().name, new.exists()) == (0o640, "elsewhere", False)
     assert (host.state / "app.good").stat().st_mode & 0o777 == 0o600
@@ -71,7 +71,7 @@ def test_verify_restores_foreign_files_and_all_statuses_name_it(host):
     assert doctor.returncode and "1 rolled back (app: " in doctor.stdout and "hook retry app\n" in doctor.stdout
     # A corrected hook tries the same keys again, and repeats verify until it passes.
     host.kill()
-    host.configure(templates=templates, command=None, verify="echo >>tries; [ $(wc -l <tries) = 2 ]")
+    host.configure(templates=templates, command=None, verify="echo >>tries; [ $(wc -l <tries) = 2 ]", rollout=False)
     host.start().wait_until_settled("new")
     assert (host.folder / "tries").read_text() == "\n\n"
 

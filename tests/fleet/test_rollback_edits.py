@@ -105,7 +105,7 @@ def test_an_untried_limit_from_a_key_does_not_govern_a_rollback(group):
     assert group.read_steps()[1:] == [("w1", "start", "A2"), ("w1", "start", "A1")]
 
 
-def test_an_unmeasured_limit_fails_no_good_value_and_shields_no_bad_one(group):
+def test_an_unmeasured_limit_holds_from_its_first_change_and_spares_the_rollback(group):
     [host] = group.hosts
     hook = json.loads(group.to_hook()) | {"command": f"{to_step('start')}; {SLOW}; ! grep -q bad app.conf"}
     host.file.write_text("A1")
@@ -115,11 +115,8 @@ def test_an_unmeasured_limit_fails_no_good_value_and_shields_no_bad_one(group):
 
     hasty = json.dumps(hook | {"timeout": 1})
     assert group.change(hasty) == []
-    assert group.change(hasty, "2") == [("w1", "start", "A2")]
-    assert "keeping the earlier `timeout`" in host.read_log()
-
-    group.change(hasty, "bad", status=5)
-    host.wait_for("up to date", "A2")
+    assert group.change(hasty, "2", status=5) == [("w1", "start", "A2"), ("w1", "start", "A1")]
+    host.wait_for("up to date", "A1")
 
 
 def test_a_local_limit_that_cannot_be_met_is_a_suspect_and_spares_the_rollback(ci):

@@ -100,13 +100,15 @@ def start_with_prefixes(hosts, *prefixes):
     for host in hosts:
         inline = "{{ get('/part/value') }}{{ get('/part', '') }}"
         host.configure(key="/part", templates=[{"dest": str(host.file), "inline": inline}], rollout={"at-once": 1})
-        host.start().wait_until_settled("first")
+        host.start()
 
 
 def test_a_new_permission_is_followed(programs, processes):
     member, worker, hosts = start_hosts(programs, processes, "v3")
     admin, reader = hosts
     start_with_prefixes(hosts, "/part/")
+    admin.wait_until_settled("first")
+    wait_for(lambda: "may not read /part," in reader.read_log(), "the hook lacks a key")
     admin.ctl("role", "grant", "reader", "--read", "--prefix", "--key", "/part")
     # The watch of the prefix /part/ is established again, with a listing that has more.
     outages = count_outages(reader)
@@ -114,6 +116,7 @@ def test_a_new_permission_is_followed(programs, processes):
     wait_for(lambda: "watch interrupted" in reader.read_log(), "the hook loses its watch")
     member.fleet.restart_worker(worker, None)
     wait_for(lambda: count_outages(reader) > outages, "the hook follows the keys again")
+    reader.wait_until_settled("first")
     admin.ctl("v3", "put", "/part", "!")
     for host in hosts:
         host.wait_until_settled("first!")
@@ -123,6 +126,8 @@ def test_a_host_with_a_key_that_it_cannot_read_takes_no_part(programs, processes
     _, _, hosts = start_hosts(programs, processes, "v3")
     admin, reader = hosts
     start_with_prefixes(hosts, "/part/", "/part")
+    for host in hosts:
+        host.wait_until_settled("first")
     admin.ctl("v3", "put", "/part", "!")
     admin.ctl("rollout", "wait", "/part", "--timeout", "55s")
     outages = count_outages(reader)

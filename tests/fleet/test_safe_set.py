@@ -206,7 +206,7 @@ def test_what_cannot_be_awaited_or_undone_is_refused_before_the_write(programs, 
         for flag in GUARD, "--wait", "--message=why":
             assert "cannot be used with" in ctl(*command.split(), KEY, flag, status=1)
 
-    assert "no state hook watches /unwatched" in ctl("set", "/unwatched", "x", "--wait", status=4)
+    assert "no hook watches /unwatched" in ctl("set", "/unwatched", "x", "--wait", status=4)
     assert "the other keyspace" in ctl("v3", "put", KEY, "x", GUARD, status=4)
     assert "has a TTL" in ctl("set", f"{PREFIX}/lock", "x", GUARD, status=4)
     assert "a directory" in ctl("set", PREFIX, "x", GUARD, status=4)
@@ -257,6 +257,48 @@ def test_a_key_above_the_watched_one_is_refused(programs, processes):
 
     assert "only keys below it" in ci.member.ctl("set", "/above/app", "x", GUARD, status=4)
     ci.member.ctl("set", key, "good", GUARD)
+
+
+@pytest.mark.parametrize("api", ["v2", "v3"])
+def test_a_key_above_the_second_watched_one_is_refused(programs, processes, api):
+    ci, key = Pipeline(programs, processes, api), "/above/app/port"
+    ci.member.ctl("role", "grant", "worker", "--path", key, "--read")
+    host = ci.start_host("w1", key=[PREFIX, key], template={"inline": f"{{{{ get('{key}', 'default') }}}}"})
+    ci.wait_for_report(host, "up to date")
+
+    assert "only keys below it" in ci.member.ctl(*WRITE[api], "/above/app", "x", GUARD, status=4)
+    ci.member.ctl(*WRITE[api], key, "good", GUARD)
+    assert host.read() == "good"
+
+
+@pytest.mark.parametrize("flags", [["--wait"], ["-m", "why"]], ids=["wait", "message"])
+def test_simultaneous_writes_of_one_value_all_succeed(programs, processes, flags):
+    ci = Pipeline(programs, processes)
+    host = ci.add_host("w1")
+
+    for value in "one", "two", "three":
+        names = [f"{value}{number}" for number in range(4)]
+        jobs = [processes.start(name, *ci.etcdctl, "set", KEY, value, *flags) for name in names]
+        for name, job in zip(names, jobs, strict=True):
+            assert job.wait(2 * TIMEOUT) == 0, processes.read_log(name)
+        host.wait_for("up to date", value)
+
+
+def test_a_guarded_write_queues_behind_a_plain_write_that_the_history_lacks(programs, processes):
+    ci = Pipeline(programs, processes)
+    key, neighbour = "/config/own/port", "/config/own/other"
+    host = ci.start_host("w1", "/config/own", template={"inline": f"{{{{ get('{key}', '') ~ get('{neighbour}', '') }}}}"})
+    ci.wait_for_report(host, "up to date")
+
+    gate = host.flag("hold-slow")
+    ci.member.ctl("set", neighbour, "slow")
+    job = processes.start("job", programs / "etcdctl", "-C", f"unix://{ci.member.socket}", "set", key, "bad", GUARD)
+    wait_for(lambda: re.search("waiting for|1 added", processes.read_log("job")), "the job queues or writes")
+    gate.unlink()
+
+    assert job.wait(2 * TIMEOUT) == 5, processes.read_log("job")
+    ci.member.ctl("get", key, status=4)
+    host.wait_for("up to date", "slow")
 
 
 def test_a_secret_value_is_not_printed(programs, processes):

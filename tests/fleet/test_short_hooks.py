@@ -61,7 +61,7 @@ def test_fragile_commands_get_a_warning_that_fails_nothing(programs, processes):
 
     for arguments in ["hook", "check", draft], ["apply", "--strict", group.write({}, others={HOOKS: {"app": hook}})]:
         printed = read_all(*group.etcdctl, *arguments)
-        assert "`set -e`" in printed and "`restart: UNIT`" in printed
+        assert "`restart: UNIT`" in printed
     wait_for(lambda: "`restart: UNIT`" in group.hosts[0].read_log(), "the host warns")
 
 

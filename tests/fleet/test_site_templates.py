@@ -251,7 +251,7 @@ def test_diff_renders_the_files_that_apply_causes(site):
     assert f"    -old\n    +{expected}" in call(host, *diff, status=6)
     hidden = call(host, *diff, "--no-values", status=6)
     assert f"{host.file} would change" in hidden and " pw " not in hidden
-    host.ctl("apply", path)
+    host.ctl("apply", path, "--take-over")
     host.wait_for("up to date", expected)
     site.save({KEYS[0]: {"app.conf": template}})
     assert "no value, and no default, for `get('/config/app/value')`" in call(host, *diff, status=1)
@@ -313,8 +313,8 @@ def test_mistakes_in_a_hook_file_are_named(site):
         (stored("config/app/t") | {"api": "v3"}, "a key that the hook watches", 1),
         (stored("/config/app/../t"), "without //, . or ..", 1),
         (stored(SOURCE, inline="x"), "found more than one", 1),
-        ({}, f"warning: {SOURCE}:1: the condition", 0),
-        ({"key": [KEYS[0], "/hosts/$hostname"]}, "warning: `key` is used as it is written", 0),
+        ({}, f"error: cannot render {SOURCE}:1: the condition", 1),
+        ({"key": [KEYS[0], "/hosts/$hostname"], "strict": False}, "warning: `key` is used as it is written", 0),
     ]:
         assert text in check(configure(site.host, **settings), status), settings
 

@@ -81,7 +81,7 @@ def test_a_variable_of_one_host_changes_only_that_host(site):
 
 def test_an_unchanged_site_prints_only_its_hosts(site):
     hosts = "w1  unchanged\nw2  unchanged\nw3  unchanged\n"
-    assert site.ctl("apply", ".") == f"the cluster has this version of the site\n{hosts}"
+    assert site.ctl("apply", ".") == f"the cluster has this version of the site\n{hosts}The site is in force on all 3 hosts.\n"
     assert "etcdctl plan" in site.ctl("apply", ".", "--dry-run", status=MISTAKE)
 
 
@@ -141,7 +141,7 @@ def test_a_bad_change_reaches_only_the_chosen_host(site, first):
 
     (site.home / "order").write_text("")
     printed = site.ctl("apply", ".", "--first", first, status=FAILED)
-    assert f"web (site production): failed on {first}" in printed and "| bad" in printed and "was undone" in printed
+    assert f"web (site production): {first}: rejected (" in printed and "| bad" in printed and "was undone" in printed
     assert set((site.home / "order").read_text().split()) == {first}
     assert read_versions(site) == ["one", "one"]
     assert take_steps(site) == [[], []]

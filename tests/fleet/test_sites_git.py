@@ -227,8 +227,14 @@ def test_no_committed_link_reaches_a_decrypted_file(site):
 def test_a_failure_of_git_stops_only_plan_and_apply(site):
     root = site.path.parent
     refuse(site, "install git", wrapper=["env", "PATH="])
-    for command in ["status", "."], ["history"], ["render", "."]:
+    for command in ["status", "."], ["history"]:
         site.ctl(*command, wrapper=["env", "PATH="])
+
+    # Only git can tell whether a link may leave the site's directory.
+    assert "banner:1: error" in site.ctl("render", ".", status=MISTAKE, wrapper=["env", "PATH="])
+    (site.path / FILES / "banner").unlink()
+    site.ctl("render", ".", wrapper=["env", "PATH="])
+    git(site.path, "checkout", ".")
 
     os.chown(root, 1001, 1001)
     refuse(site, "safe.directory")

@@ -62,7 +62,7 @@ def test_a_failed_switch_returns_the_port_to_the_old_unit(site, was_running):
 
     # The undo reverses the switch on w1, and the rollback on w2.
     printed = site.ctl("apply", ".", "--first", "w1", status=FAILED)
-    assert "failed on w2" in printed and "was undone" in printed
+    assert "(site production): w2: rolled back (" in printed and "was undone" in printed
 
     for host in (w1, w2):
         assert ("packaged" in host.list_units()) == was_running

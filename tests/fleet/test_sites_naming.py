@@ -81,3 +81,11 @@ def test_the_short_help_fits_a_screen(empty, api):
 @pytest.mark.parametrize(("word", "tip"), [("rollback", "etcdctl undo ID"), ("deploy", "etcdctl apply"), ("logs", "journalctl")])
 def test_the_commands_of_other_tools_get_a_tip(empty, word, tip):
     assert tip in empty.ctl(word, "shop", status=MISTAKE)
+
+
+def test_the_commands_of_etcd_use_the_site(site):
+    as_etcd = ("env", "ETCDCTL_API=3")
+    assert site.ctl("put", "in-site", "1", wrapper=as_etcd) == "OK\n"
+    assert site.member.ctl("v3", "get", "in-site") == "in-site\n1\n"
+    assert site.ctl("--site", "checkout", "get", "in-site", wrapper=(*OUTSIDE, *as_etcd)) == "in-site\n1\n"
+    assert site.ctl("endpoint", "health", "--cluster", wrapper=as_etcd).count(" is healthy") == 1

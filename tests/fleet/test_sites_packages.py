@@ -261,7 +261,7 @@ def test_an_edited_default_is_refused_before_any_host_changes(programs, processe
     site.write_service("db", {}, prepare="echo db prepare >>/run/steps")
 
     printed = site.ctl("apply", ".", "--first", "w1", status=FAILED)
-    assert "failed on w2: /etc/edited.conf differs" in printed and "was undone" in printed
+    assert "w2: rejected\n  /etc/edited.conf differs" in printed and "was undone" in printed
     assert w1.take_steps() == w2.take_steps() == []
     assert w1.read("/etc/base.conf") == "default\n"
 

@@ -99,7 +99,7 @@ def test_a_terminal_shows_the_step_its_clock_and_its_last_line(site):
     assert b"\x1b]" not in shown and b"\x1b[31m" not in shown and b"\x07" not in shown
 
 
-def test_waits_scroll_by_only_in_a_log(programs, processes, tmp_path):
+def test_states_scroll_by_only_in_a_log(programs, processes, tmp_path):
     site = SiteFleet(programs, processes)
     site.start_site(["w1", "w2"])
     site.write_groups({"web": {"hosts": ["w1", "w2"], "services": ["web"]}})
@@ -122,8 +122,7 @@ def test_waits_scroll_by_only_in_a_log(programs, processes, tmp_path):
 
     logging.result()
     for shown in applying.finish(), watching.finish():
-        assert b"[2/2] w2: applied" in shown
-        assert not re.search(logged_wait, shown)
+        assert not re.search(rb"\[\d/2\]", shown)
 
 
 def test_a_log_has_one_line_for_each_step(site):

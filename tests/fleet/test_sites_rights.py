@@ -115,12 +115,13 @@ def test_an_import_takes_a_site_back_only_if_it_is_named(site):
     assert "change it in the site production" in site.member.ctl("set", PASSWORD, '"x"', "-m", "why")
 
 
-def test_a_command_of_etcd_says_that_it_ignores_the_site(site):
+def test_a_command_of_etcd_uses_the_site_or_says_why_it_cannot(site):
     assert "true" in site.ctl("v3", "auth", "status")
+    assert "true" in site.ctl("--command-timeout=30s", "auth", "status")
 
-    # The namespace keeps the command from any server at the default address.
+    # This user lacks the site's certificate. The namespace keeps the command from any server at the default address.
     in_site = ["unshare", "--net", "env", "--chdir", site.path, site.etcdctl]
-    assert "put v3 before the command" in run(*in_site, "--command-timeout=1s", "auth", "status", status=1)
+    assert "no certificate for the site production" in run(*in_site, "--command-timeout=1s", "auth", "status", status=1)
 
 
 def test_no_plan_or_log_shows_a_secret(site):

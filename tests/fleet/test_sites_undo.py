@@ -27,7 +27,7 @@ def site(programs, processes):
 
 def fail_after_w1(site):
     printed = site.ctl("apply", ".", "--first", "w1", status=FAILED)
-    assert "failed on w2" in printed and "was undone" in printed
+    assert "(site production): w2: rejected" in printed and "was undone" in printed
     return printed
 
 

@@ -148,7 +148,7 @@ def test_a_new_health_check_counts_as_a_change(site):
 def test_status_names_a_failed_new_service_until_the_next_change(site):
     site.write_service("cache", {"/srv/cache": "one"}, restart="cache", check="false")
     site.write_groups({"web": {"hosts": HOSTS, "services": ["shop"]}, "cache": {"hosts": ["w1"], "services": ["cache"]}})
-    change = re.search(r"change (\d+) was undone", site.ctl("apply", ".", status=FAILED))[1]
+    change = re.search(r"Change (\d+) failed and was undone", site.ctl("apply", ".", status=FAILED))[1]
     assert f"cache: change {change} has added it, and was undone after it failed on w1: " in site.ctl("status", ".")
 
     site.write_service("cache", {"/srv/cache": "one"}, restart="cache")

@@ -69,7 +69,7 @@ def test_a_type_mistake_after_an_unreadable_secret_is_shown(site):
     # Only the value changes.
     for verb, status in ("diff", DIFFERENT), ("apply", 0):
         [line] = site.run(verb, {"conf.j2": wrong, "skip": "FALSE"}, "--no-values", status=status).splitlines()
-        assert f"warning: {SOURCE}:2: " in line
+        assert "warning: " in line and f"{SOURCE}:2: " in line
         assert "/config/app/skip" in line
         assert "FALSE" not in line
 
@@ -108,7 +108,7 @@ def test_certain_failures_are_refused(site):
 
 
 def test_an_unknown_filter_in_a_branch_is_refused_once_it_is_reached(site):
-    site.start_hook()
+    site.start_hook(strict=False)
     keys = {"conf.j2": "{% for net in ls('/config/app/nets') %}{{ net.value | no_such_filter }}{% endfor %}"}
 
     assert "no_such_filter" in site.run("apply", keys)
@@ -116,13 +116,13 @@ def test_an_unknown_filter_in_a_branch_is_refused_once_it_is_reached(site):
 
 
 def test_the_host_reports_the_mistakes_of_a_local_template(site):
-    site.host.ctl("set", "/secrets/app/private-name", "4")
-    site.run("apply", {"workers": 4})
-    text = "{{ get('/config/app/workers') * 2 }}\n{{ get('/secrets/app/private-name') * 2 }}"
+    site.host.ctl("set", "/secrets/app/private-name", "yes")
+    site.run("apply", {"workers": "yes"})
+    text = "{{ 1 if get('/config/app/workers') }}\n{{ 1 if get('/secrets/app/private-name') }}"
     site.start_hook({"inline": text}, key=["/config/app", "/secrets/app"])
     wait_for(lambda: site.list_hooks()[0]["hosts"][0]["warnings"], "the warnings are reported")
 
-    [line] = site.run("diff", {"workers": 4}).splitlines()
+    [line] = site.run("diff", {"workers": "yes"}).splitlines()
     assert "/config/app/workers" in line
     assert "reported by the hook app on n1" in line
     assert site.list_hooks(connect(site.member.port, site.fleet.add_client("stranger", "other"))) == []

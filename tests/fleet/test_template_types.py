@@ -47,6 +47,7 @@ def test_the_templates_of_0_3_0_render_the_same_bytes(programs, folder):
             json.dumps(
                 {
                     "key": "/",
+                    "strict": False,
                     "templates": [{"dest": f"/{number}", "inline": text}],
                     "command": "true",
                 }
@@ -73,21 +74,17 @@ def test_the_templates_of_0_3_0_render_the_same_bytes(programs, folder):
         assert (out / str(number)).read_bytes().decode() == released, text
 
 
-def test_a_warning_runs_no_command_and_strict_keeps_the_file(
-    programs, processes, member
-):
+def test_a_type_mistake_keeps_the_file_unless_strict_is_off(programs, processes, member):
     host = HookHost(programs, processes, "h", member.client_url)
-    text = "{{ 'skip' if get('/config/app/value') else 'check' }}"
+    text = "{{ 'skip' if get('/config/app/value') else 'check' }} {{ get('/config/app/value') }}"
     host.put("word")
-    configure(host, text).start().wait_for("up to date", "skip")
-    assert not host.read_status().get("warnings")
+    configure(host, text).start().wait_for("up to date", "skip word")
 
     host.put("false")
-    host.wait_for("up to date", "skip", "(key /config/app/value)")
-    assert host.count("begins", "skip") == 1
+    host.wait_for("failing", "skip word", "it has a type mistake")
 
-    host.kill()
-    configure(host, f"new {text}", strict=True).start().wait_for("failing", "skip")
+    configure(host, text, strict=False).wait_for("up to date", "skip false")
+    assert not host.read_status().get("warnings")
 
 
 @pytest.mark.parametrize("api", ["v2", "v3"])
@@ -108,6 +105,5 @@ def test_a_hook_follows_its_vars(programs, processes, member, api):
         host, "8 debug", f"{own}:2: not usable as `vars`: the indentation has a tab"
     )
 
-    # A hook with `vars` is strict.
     host.put("workers: '4'", own)
     wait_for_failure(host, "8 debug", "`*` repeats a text")

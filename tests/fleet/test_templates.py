@@ -86,7 +86,7 @@ def test_an_error_names_the_key_and_not_the_value(host):
 
 
 def test_a_bare_get_as_a_condition_gets_a_warning(host):
-    host.put("false")
+    host.put("true")
     bare = ["{%- if G -%}{% endif %}", "{% if 0 %}{% elif 1 and not (0 or G) %}{% endif %}", "{{ [1 if G | d('') else 2] }}"]
     bare += ["{% for a in [] if G %}{% endfor %}", "{% set on = G %}{% if on %}{% endif %}"]
     fine = ["G | bool", "G == 'a'", "'a' not in G", "json(G)", "(G or 'no') | bool", "G is defined", "{}.get('a')", "G.startswith('a')"]

@@ -158,7 +158,7 @@ def test_the_first_run_of_a_live_service_takes_turns_and_rolls_back_to_no_file(r
     assert [event for _, event, _ in first.read_journal()] == ["begins", "fails", "begins", "serves"]
 
 
-def test_the_first_run_of_a_once_hook_needs_a_turn_if_the_host_announces(rollout):
+def test_the_first_run_of_a_once_hook_needs_a_turn_for_values_that_are_not_proven(rollout):
     live, busy, idle = rollout.hosts
     rollout.start(busy)
     hold = busy.flag("hold-two")
@@ -166,11 +166,12 @@ def test_the_first_run_of_a_once_hook_needs_a_turn_if_the_host_announces(rollout
     busy.wait_for_count("begins", "two")
     announce(rollout)
     rollout.join(live, idle, once=True, templates=None, on_failure=None, healthy_for=0)
-    idle.wait_for_count("serves", "")
-    live.wait_for("waiting for its turn", None, "w1 has the turn")
+    for host in live, idle:
+        host.wait_for("waiting for its turn", None, "w1 has the turn")
     assert "rollout release" not in json.dumps(live.read_status()), "that advice is only for a silent host"
     hold.unlink()
-    live.wait_for_count("serves", "")
+    for host in live, idle:
+        host.wait_for_count("serves", "")
 
 
 @pytest.mark.parametrize("has_default_file", [False, True])
@@ -181,7 +182,7 @@ def test_a_faulty_new_host_keeps_retrying_and_halts_nothing(rollout, has_default
     if has_default_file:
         faulty.file.write_text("default")
     rollout.join(faulty)
-    rollout.wait_for_phase(faulty, "rolled-back" if has_default_file else "failed")
+    rollout.wait_for_phase(faulty, "rolled-back")
     later.file.write_text("default")
     rollout.start(later)
     fault.unlink()

@@ -746,6 +746,47 @@ END
   within 30 has_voters h2 2
 }
 
+# readme_make_host HOST: create a disk with the package and with nginx, which starts at the boot.
+readme_make_host() {
+  HOSTS_BASE=$(hosts_derive guides-1 'systemctl disable nginx' nginx-light rsync) install_on_disk "$1"
+  chroot "$(host_disk "$1")" systemctl -q enable nginx
+}
+
+# The steps 2 to 4 of the README, on a new host.
+scenario_readme_steps() {
+  local block
+  hosts_end
+  readme_make_host h1
+  rm -r "$(host_disk h1)/etc/credstore"
+  host_boot h1
+  for block in readme/user-data readme/configure readme/hook readme/start; do guide h1 "$block" >/dev/null; done
+  within 60 host_run h1 "etcdctl rollout wait /config/web | grep 'applied on 1 host'"
+  guide h1 readme/set >/dev/null
+}
+
+# The README's first screen, on three new hosts.
+scenario_readme_undo() {
+  local number
+  hosts_end
+  for number in 1 2 3; do
+    readme_make_host "h$number"
+    print_peers_config "$number" >"$(host_disk "h$number")/etc/default/etcd"
+    host_boot "h$number"
+    within 60 has_voters "h$number" "$number"
+  done
+
+  host_run h1 etcdctl set /config/web/root /srv/www >/dev/null
+  for number in 1 2 3; do
+    guide "h$number" readme/hook
+    host_run "h$number" 'mkdir /srv/www; echo new >/srv/www/index.html; systemctl -q enable --now etcd-hooks'
+  done
+  within 120 host_run h1 "etcdctl rollout wait /config/web | grep 'applied on 3 hosts'"
+
+  guide h1 readme/undo >/dev/null
+  for number in 1 2 3; do is new host_run "h$number" curl -fsS http://127.0.0.1:8080/; done
+  is 1 core_count_failed_hosts
+}
+
 # The .rpm: installed, upgraded and removed on a host with rpm.
 case_rpm() {
   local image rpm disk before

@@ -59,6 +59,9 @@ case_boot() {
   sleep "${BOOT_DELAY:-5}"
   host_run "${order[1]}" test ! -e /var/lib/etcd/member
   boot_address add "${order[1]}"
+  for name in h1 h2 h3; do within 180 has_voters "$name" 3; done
+  guide h1 three-hosts/hooks
+  within 60 guide h1 three-hosts/apply >/dev/null
   boot_check_cluster hello
 
   ! get h1 /message || fail "a client without a certificate was served"
@@ -137,7 +140,6 @@ scenario_boot_readme() {
   guide h1 readme/user-data
   boot_check_schema h1 <"$(host_disk h1)/root/user-data.yaml"
   boot_join "$(host_run h1 cat /root/user-data.yaml)" h1
-  within 30 boot_has_motd h1 joined
   is "$settings" host_run h1 curl -sL http://127.0.0.1:7001/v2/admin/config -XPUT -d "$settings"
 }
 

@@ -112,6 +112,7 @@ case_client() { # optional
   succeeds 'dpkg --verify etcd-server etcd-client oxetcd-client | grep -v /etc/default/etcd || true; etcdctl version'
   has_said 'etcdctl version: 3.'
   is "" host_run h1 'systemd-analyze verify --man=no etcd-hooks.service etcd-hook@x.service etcd-hooks-metrics.timer 2>&1'
+  cmp packaging/etc/needrestart.conf "$(host_disk h1)/etc/needrestart/conf.d/oxetcd-client.conf"
   host_run h1 test -f /usr/share/man/man1/oxetcdctl-hook-convert.1.gz -a -f /usr/share/man/man5/etcd-hooks.5.gz
 
   says "$(guide h1 from-confd/convert)" log-level
@@ -270,4 +271,47 @@ case_client_rpm() { # optional
   client_swap_rpm 'client/oxetcd-client-*.rpm'
   succeeds 'dnf remove -y --noautoremove oxetcd-client; test ! -e /usr/bin/oxetcdctl; ! systemctl is-active etcd-hooks'
   is "" host_run h1 find /etc/systemd/system -name 'etcd-*'
+}
+
+# client_give_to_etcd: do what Autobase's role does at each run.
+client_give_to_etcd() { host_run h1 'mkdir -p /etc/etcd; chown etcd: /etc/etcd; chmod 0700 /etc/etcd'; }
+
+# /etc/etcd belongs to the user etcd. The guide works all the same, and no file of that user reaches a process of root.
+case_client_foreign() { # optional
+  client_boot_etcd
+  client_write_confd
+  client_give_to_etcd
+
+  says "$(guide h1 from-confd/install)" 'in /etc/oxetcd'
+  says "$(guide h1 from-confd/convert)" '^/etc/oxetcd/hooks.d/web-shop.yaml'
+  guide h1 from-confd/compare >/dev/null
+  printf '%s\n' 'api: v3' 'key: /prod/shop' 'recursive: true' 'command: echo $ETCD_WATCH_VALUE >>/var/log/events' \
+    >"$(host_disk h1)/etc/oxetcd/hooks.d/events.yaml"
+  succeeds 'echo start | tee /var/log/reloads >/var/log/events'
+  guide h1 from-confd/switch >/dev/null
+  within 30 client_is_up_to_date
+  guide h1 from-confd/status >/dev/null
+  client_check_follows 10.0.1.1:80
+  is 'etcd 700' host_run h1 "stat -c '%U %a' /etc/etcd"
+
+  succeeds 'cd /etc/etcd; rm -rf hooks.d; runuser -u etcd -- sh -ec "mkdir hooks.d announce.d; echo invalid >client.conf
+    echo \"{key: /prod, api: v3, initial: true, command: touch /run/foreign}\" >hooks.d/foreign.yaml
+    echo ETCD_ANNOUNCE_VALUE=foreign >announce.d/web.conf"'
+  client_give_to_etcd
+  host_reboot h1
+  client_check_follows 10.0.2.1:80
+  host_run h1 test ! -e /run/foreign
+  is '/etc/oxetcd/announce.d/web.conf (ignore_errors=yes)' print_property h1 etcd-announce@web EnvironmentFiles
+}
+
+# Hooks that were in /etc/etcd before its owner changed are named in time, and the manual's commands move them.
+scenario_client_foreign_later() {
+  succeeds 'systemctl stop etcd-hooks; rm -r /etc/etcd; mv /etc/oxetcd /etc/etcd; systemctl daemon-reload; systemctl start etcd-hooks'
+  within 30 client_is_up_to_date
+  client_give_to_etcd
+  says "$(host_run h1 'oxetcdctl hook status 2>&1 || true')" 'no hook will start again.*/etc/oxetcd'
+
+  guide h1 install/separate >/dev/null
+  within 30 client_is_up_to_date
+  client_check_follows 10.0.3.1:80
 }

@@ -32,11 +32,12 @@ case_quick_start() {
   guide h1 readme/user-data
   guide h1 readme/configure >/dev/null
   host_run h1 systemctl start etcd-discovery
-  # Check the log first, because the README's bad value is meant to leave warnings.
-  within 20 host_run h1 grep -x Welcome /etc/motd
+  guide h1 one-host/hook
+  guide h1 one-host/start-hooks >/dev/null
+  within 20 guide h1 one-host/rendered
   is "" print_alarms h1
 
-  guide h1 readme/set >/dev/null
+  host_run h1 etcdctl set /message hello >/dev/null
   is hello host_run h1 etcdctl -C "$(host_address h1):4001" get /message
   is hello host_run h1 runuser -u nobody etcdctl get /message
 

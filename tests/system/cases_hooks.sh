@@ -84,7 +84,7 @@ scenario_hooks_bursts() {
   hooks_set /cache/a/size 0
   # systemd alone would refuse the third start.
   hooks_start_unit cache 'etcdctl get /cache/a/size' '[Unit]' StartLimitBurst=2 StartLimitIntervalSec=1h
-  printf 'key: /cache\nrestart: cache\n' | hooks_add cache
+  printf 'key: /cache\nrestart: cache\nhealthy-for: 0\n' | hooks_add cache
   within 60 hooks_has_status cache 'up to date'
 
   loads=$(hooks_count_loads cache)
@@ -108,11 +108,12 @@ scenario_hooks_bursts() {
 scenario_hooks_stopped() {
   hooks_start_unit plain 'cat /etc/plain.conf'
   hooks_run 'systemctl enable --quiet plain'
-  hooks_add_copy plain 'reload: plain'
+  hooks_add_copy plain 'reload: plain' 'on-failure: continue'
   hooks_wait_for plain 'reload 1'
   # This stop usually comes while the hook still checks that the unit survives.
   hooks_check_stop plain 2
   says "$(hooks_run 'etcdctl hook check plain 2>&1')" 'plain.service is stopped'
+  says "$(hooks_run 'etcdctl set /plain/value 9 --wait')" 'applied .plain.service is stopped' 'no running unit has tried it'
 
   # A stop also holds while the hook is retrying.
   hooks_run 'systemctl start plain'
@@ -123,7 +124,7 @@ scenario_hooks_stopped() {
   # This unit counts as failed after a stop, as most Java programs do. After a crash, it is started.
   hooks_start_unit java 'cat /etc/java.conf' ExecStart= \
     "ExecStart=/bin/sh -c 'trap \"exit 143\" TERM; sleep infinity & wait'"
-  hooks_add_copy java 'restart: java'
+  hooks_add_copy java 'restart: java' 'healthy-for: 0'
   hooks_wait_for java 'start 1'
   within 60 hooks_has_successes java 1
   hooks_run 'systemctl kill --signal=KILL java'
@@ -136,7 +137,7 @@ scenario_hooks_stopped() {
 }
 
 scenario_hooks_failures() {
-  hooks_add_copy late 'restart: [late, second]'
+  hooks_add_copy late 'restart: [late, second]' 'on-failure: continue' 'rollout: false'
   within 60 hooks_has_status late 'failing .*exit 5: this host has no unit late.service'
   says "$(hooks_run 'etcdctl hook check late 2>&1')" 'no unit late.service'
   hooks_start_unit second 'cat /etc/late.conf'
@@ -154,7 +155,7 @@ scenario_hooks_failures() {
   # systemctl reports a success, because only the main process rejects the value.
   hooks_start_unit back 'cat /etc/back.conf' ExecStartPre= ExecStart= \
     "ExecStart=/bin/sh -c 'sh /root/back.sh start && exec sleep infinity'"
-  hooks_add_copy back 'restart: back' 'on-failure: rollback'
+  hooks_add_copy back 'restart: back'
   hooks_wait_for back 'start 1'
   hooks_set /back/value bad
   within 60 hooks_has_status back 'rolled back .*right after its start'
@@ -165,7 +166,7 @@ scenario_hooks_failures() {
 scenario_hooks_silent_deaths() {
   hooks_start_unit hangup 'cat /etc/hangup.conf' ExecReload= \
     "ExecReload=/bin/sh -c 'sh /root/hangup.sh reload || kill -KILL \$MAINPID'"
-  hooks_add_copy hangup 'reload: hangup' 'verify: "true"' 'on-failure: rollback'
+  hooks_add_copy hangup 'reload: hangup' 'verify: "true"'
   within 60 hooks_has_status hangup 'up to date'
   hooks_set /hangup/value bad
   within 60 hooks_has_status hangup 'rolled back'
@@ -177,7 +178,7 @@ scenario_hooks_silent_deaths() {
   hooks_add_copy quits 'restart: quits' 'verify: "true"'
   within 60 hooks_has_status quits 'up to date'
   hooks_set /quits/value bad
-  within 60 hooks_has_status quits 'failing .*right after its start'
+  within 60 hooks_has_status quits 'rolled back .*right after its start'
   hooks_set /quits/value 2
   hooks_wait_for quits 'start 2'
 }
@@ -186,7 +187,7 @@ scenario_hooks_silent_deaths() {
 scenario_hooks_late_death() {
   hooks_start_unit slow 'cat /etc/slow.conf' ExecStartPre= ExecStart= \
     "ExecStart=/bin/sh -c 'sh /root/slow.sh start && exec sleep infinity; until rm /run/slow.dies; do sleep 0.2; done; exit 1'"
-  hooks_add_copy slow 'restart: slow' 'on-failure: rollback'
+  hooks_add_copy slow 'restart: slow' 'healthy-for: 0'
   within 60 hooks_has_successes slow 1
   printf 'key: /unused\ncommand: systemctl reload slow\n' | hooks_add slow-command
   hooks_set /slow/value bad
@@ -218,7 +219,7 @@ hooks_start_loop() {
 
 # hooks_check_fix UNIT SETTING: check that a hook with this setting ends the unit's crash loop at its first attempt.
 hooks_check_fix() {
-  hooks_add_copy "$1" "$2" 'on-failure: rollback'
+  hooks_add_copy "$1" "$2"
   within 60 hooks_has_successes "$1" 1
   hooks_run "etcdctl hook metrics | grep -Fx 'oxetcd_hook_failures_total{hook=\"$1\"} 0'" >/dev/null
   hooks_wait_for "$1" 'start 1'
@@ -243,7 +244,7 @@ scenario_hooks_crash_loops() { # optional
 
   hooks_start_loop later 4 0
   hooks_set /later/value bad
-  printf 'key: /later\nrestart: later\n' | hooks_add later
+  printf 'key: /later\nrestart: later\nrollout: false\n' | hooks_add later
   within 60 hooks_has_status later 'up to date .*keeps restarting it'
   hooks_run 'systemctl stop later'
   hooks_remove later
@@ -342,7 +343,7 @@ scenario_hooks_new() {
   hooks_wait_for fresh 'start port = 81'
 
   hooks_validate /etc/etcd/hooks.d/fresh.yaml
-  for mistake in s/^restart:/restrat:/ 's/^prune:.*/reload: a/' s/rollback/undo/ s/dest:/link:/ /^key:/d; do
+  for mistake in s/^restart:/restrat:/ 's/^verify:.*/reload: a/' 's/^verify:.*/on-failure: undo/' s/dest:/link:/ /^key:/d; do
     hooks_run "sed '$mistake' /etc/etcd/hooks.d/fresh.yaml >/root/wrong.yaml"
     says "$(print_failure 1 hooks_validate /root/wrong.yaml)" ValidationError
     says "$(print_failure 1 hooks_run 'etcdctl hook check /root/wrong.yaml')" 'wrong.yaml:.* error'

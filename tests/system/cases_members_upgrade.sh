@@ -36,13 +36,110 @@ END
   sed 's,/services/app,/services/v3,; $a api: v3' "$disk/etc/etcd/hooks.d/instances.yaml" >"$disk/etc/etcd/hooks.d/v3.yaml"
 }
 
+# older_add_former_defaults HOST: give a running host hooks that rely on the previous release's defaults, and one that takes turns.
+older_add_former_defaults() {
+  local disk
+  disk=$(host_disk "$1")
+  mkdir -p "$disk"/root/{former,confd/conf.d,confd/templates}
+
+  cat >"$disk/root/former/script.yaml" <<'END'
+key: /former/script
+templates: [{dest: /etc/former-script, inline: "{{ get('/former/script') }}\n"}]
+command: |
+  false
+  echo script >>/var/log/commands
+END
+  cat >"$disk/root/former/lenient.yaml" <<'END'
+key: /former/workers
+templates: [{dest: /etc/former-lenient, inline: "{{ get('/former/workers') * 2 }}\n"}]
+command: echo lenient >>/var/log/commands
+END
+  cat >"$disk/root/former/halted.yaml" <<'END'
+key: /former/halted
+templates: [{dest: /etc/former-halted, inline: "{{ get('/former/halted') }}\n"}]
+command: echo halted >>/var/log/commands
+verify: grep -qv bad /etc/former-halted
+verify-timeout: 2
+healthy-for: 0
+services: []
+on-failure: rollback
+rollout: {at-once: 1}
+END
+
+  echo '{{if getv "/former/confd/debug"}}debug {{end}}{{getv "/former/confd/port"}}' >"$disk/root/confd/templates/confd.tmpl"
+  cat >"$disk/root/confd/conf.d/confd.toml" <<'END'
+[template]
+src = "confd.tmpl"
+dest = "/etc/former-confd"
+keys = ["/former/confd"]
+reload_cmd = "false\necho confd >>/var/log/commands"
+END
+  host_run "$1" 'cd /root && etcdctl hook convert confd/conf.d/confd.toml >former/confd.yaml && install -m 644 former/*.yaml /etc/etcd/hooks.d'
+}
+
+# older_has_status HOST HOOK PATTERN: succeed if the hook's line in the host's status matches.
+older_has_status() { host_run "$1" "etcdctl hook status | grep -E '^$2 .* ($3)'"; }
+
+older_is_halted() {
+  local host
+  for host in h1 h2 h3; do
+    older_has_status "$host" halted 'halted|not changed|rolled back' || return
+    [ "$(host_run "$host" cat /etc/former-halted)" = good ] || return
+  done
+}
+
+# older_use_former_defaults: let those hooks write their files under the previous release, and halt the rollout.
+older_use_former_defaults() {
+  local host hook
+  host_run h1 'set -e; etcdctl set /former/script one; etcdctl set /former/workers 4; etcdctl set /former/halted good
+    etcdctl set /former/confd/debug false; etcdctl set /former/confd/port 80' >/dev/null
+  for host in h1 h2 h3; do older_add_former_defaults "$host"; done
+  for host in h1 h2 h3; do
+    for hook in script lenient halted confd; do within 60 older_has_status "$host" "$hook" 'up to date'; done
+  done
+
+  host_run h1 etcdctl set /former/halted bad >/dev/null
+  within 60 older_is_halted
+}
+
+# older_check_dry_run HOST: check that the new programs name the template and the script, but not the converted resource.
+older_check_dry_run() {
+  local said
+  said=$(print_failure 1 host_run "$1" 'cd /root && dpkg -x oxetcd_new.deb new && new/usr/bin/etcdctl hook run --once --all')
+  says "$said" 'lenient: error: .*repeats a text' 'script: note: .*first failure' '/etc/former-confd is up to date'
+  if grep -E 'confd: (note|warning|error)' <<<"$said"; then fail "the dry run names the converted resource"; fi
+}
+
+# older_check_new_defaults: check how those hooks treat their next changes, and remove them.
+older_check_new_defaults() {
+  local host
+  for host in h1 h2 h3; do
+    is 44 host_run "$host" cat /etc/former-lenient
+    host_run "$host" "echo 'strict: false' >>/etc/etcd/hooks.d/lenient.yaml"
+  done
+
+  print_failure 5 host_run h1 etcdctl set /former/script two --wait >/dev/null
+  print_failure 0 host_run h1 etcdctl set /former/confd/port 81 --wait >/dev/null
+  print_failure 0 host_run h1 etcdctl set /former/halted fixed --wait >/dev/null
+
+  for host in h1 h2 h3; do
+    within 30 older_has_status "$host" lenient 'up to date'
+    is 1 host_run "$host" grep -cx lenient /var/log/commands
+    is 1 host_run "$host" grep -cx script /var/log/commands
+    is 2 host_run "$host" grep -cx confd /var/log/commands
+    is 'debug 81' host_run "$host" cat /etc/former-confd
+    is fixed host_run "$host" cat /etc/former-halted
+    host_run "$host" 'cd /etc/etcd/hooks.d && rm script.yaml lenient.yaml halted.yaml confd.yaml'
+  done
+}
+
 older_is_settled() {
   local host
   host_run h1 etcdctl cluster-health || return
   [ "$(host_run h1 etcdctl ls /services/app | wc -l)" = 3 ] || return
   [ "$(host_run h1 etcdctl v3 get --prefix --print-value-only /services/v3/ | wc -l)" = 3 ] || return
   for host in h1 h2 h3; do
-    host_run "$host" "etcdctl hook status | grep -x '4 up to date'" || return
+    [ "$(host_run "$host" etcdctl hook status | grep -cE '^(app|instances|motd|v3) .* up to date')" = 4 ] || return
   done
 }
 
@@ -51,7 +148,7 @@ older_print_effects() {
   local host
   for host in h1 h2 h3; do
     print_property "$host" app InvocationID
-    host_run "$host" 'cat /var/log/commands; stat -c "%n %i %a %y" /etc/motd /etc/app.conf'
+    host_run "$host" 'cat /var/log/commands; stat -c "%n %i %a %y" /etc/motd /etc/app.conf /etc/former-*'
   done
 }
 
@@ -110,18 +207,22 @@ case_older_members() { # optional
   within 60 older_is_settled
   host_run h1 'etcdctl set /message hello --wait; etcdctl set /config/app/port 8080 --wait' >/dev/null 2>&1
   within 60 older_is_settled
+  older_use_former_defaults
   older_start_client
   before=$(older_print_effects)
 
   for host in h1 h2 h3; do
     cp "$SYSTEM_DEB" "$(host_disk "$host")/root/oxetcd_new.deb"
-    guide "$host" upgrade/try >/dev/null 2>&1
+    older_check_dry_run "$host"
     older_switch "$host" upgrade/install "$SYSTEM_DEB"
   done
 
   # A wait for a key that alters no file returns only when the restarted hooks have caught up.
   host_run h1 'etcdctl set /config/app/unused 1 --wait' >/dev/null 2>&1
+  within 60 older_is_halted
+  for host in h1 h2 h3; do within 60 older_has_status "$host" lenient failing; done
   diff <(echo "$before") <(older_print_effects) >&2 || fail "the upgrade has touched a service or a file"
+  older_check_new_defaults
 
   # One member goes back, takes a change, and goes forward again, while its service keeps running.
   before=$(print_property h2 app InvocationID)
@@ -129,6 +230,7 @@ case_older_members() { # optional
   older_switch h2 upgrade/back "$SYSTEM_PREVIOUS_DEB"
   host_run h1 'etcdctl set /message mixed --wait' >/dev/null 2>&1
   is mixed host_run h2 cat /etc/motd
+  guide h2 upgrade/try >/dev/null 2>&1
   older_switch h2 upgrade/install "$SYSTEM_DEB"
   is "$before" print_property h2 app InvocationID
 

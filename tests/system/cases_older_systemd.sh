@@ -86,11 +86,25 @@ case_older_systemd() { # optional
 scenario_older_systemd_files() {
   # A template is verified as the instance "i", and etcd-announce@i needs the service that it announces.
   printf '[Service]\nExecStart=/bin/true\n' | host_run h2 'cat >/run/systemd/system/i.service'
-  is "" host_run h2 'systemd-analyze verify --man=no /usr/lib/systemd/system/etcd* 2>&1'
+  # The announcer makes up for StopPropagatedFrom=.
+  is "" host_run h2 'systemd-analyze verify --man=no /usr/lib/systemd/system/etcd* 2>&1 | grep -v StopPropagatedFrom; true'
   is "" host_run h2 'systemd-sysusers oxetcd.conf 2>&1 && systemd-tmpfiles --create oxetcd.conf 2>&1'
-  is "" host_run h2 'journalctl -o cat | grep -E "Unknown (key|lvalue)|NAMESPACE"; true'
+  is "" host_run h2 'journalctl -o cat | grep -E "Unknown (key|lvalue)|NAMESPACE" | grep -v StopPropagatedFrom; true'
 
   host_run h1 'systemctl start etcd-backup etcd-report && test -e /var/lib/etcd-backup/.last-success'
+}
+
+# This systemd does not stop the announcer of a service that has crashed.
+scenario_older_systemd_announcer() {
+  printf '[Service]\nExecStart=/bin/sleep infinity\n' | host_run h1 'cat >/run/systemd/system/brief.service'
+  host_run h1 'mkdir -p /etc/etcd/announce.d && echo ETCD_ANNOUNCE_VALUE=up >/etc/etcd/announce.d/brief.conf'
+  host_run h1 'systemctl enable --quiet --runtime etcd-announce@brief && systemctl start brief'
+  within 20 host_run h1 'etcdctl ls /services/brief | grep -q .'
+
+  host_run h1 systemctl kill --signal=KILL brief
+  within 20 host_run h1 '! etcdctl ls /services/brief | grep -q .'
+  is failed print_property h1 brief ActiveState
+  host_run h1 'systemctl stop etcd-announce@brief; systemctl reset-failed brief'
 }
 
 scenario_older_systemd_changes() {

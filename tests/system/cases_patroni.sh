@@ -167,6 +167,44 @@ case_patroni_store() { # optional
   within 120 patroni_is_settled
   is h2 patroni_list_primaries
   patroni_check_writes
+
+  patroni_check_implied_guards
+}
+
+patroni_follows() { host_run "$1" "tail -n 1 /run/followed | grep -w $2 && etcdctl hook status | grep -E '^follower .*$3'"; }
+
+# A hook with `verify` implies turns and a rollback, and neither may delay a failover or take it back.
+patroni_check_implied_guards() {
+  local host former next since
+  former=$(patroni_list_primaries)
+  next=$(patroni_list_others "$former" | head -n 1)
+  host_run h1 etcdctl v3 put /config/follower good >/dev/null
+  for host in h1 h2 h3; do
+    host_run "$host" 'cat >/root/draft && mv /root/draft /etc/etcd/hooks.d/follower.yaml' <<'END'
+api: v3
+key: [/config/follower, /service/main]
+templates: [{dest: /etc/follower.conf, inline: "{{ get('/config/follower') }} {{ get('/service/main/leader', 'none') }}\n"}]
+command: echo $(date +%s) $(cat /etc/follower.conf) >>/run/followed
+verify: grep -q ^good /etc/follower.conf
+verify-timeout: 5
+END
+  done
+  for host in h1 h2 h3; do within 120 patroni_follows "$host" "$former" 'up to date'; done
+
+  # Fail over during a halt, in which no host gets a turn, and one has rolled back.
+  host_run h1 etcdctl v3 put /config/follower bad >/dev/null
+  within 120 host_run h1 "etcdctl rollout status /config/follower --api v3 | grep 'rolled back'"
+  patroni_switch_over "$next"
+  for host in h1 h2 h3; do within 60 patroni_follows "$host" "$next" ''; done
+  host_run h1 etcdctl v3 put /config/follower good >/dev/null
+
+  since=$(for host in h1 h2 h3; do host_run "$host" "grep -w -m 1 $next /run/followed"; done | cut -d ' ' -f 1 | sort -n | xargs)
+  [ $((${since##* } - ${since%% *})) -lt 10 ] || fail "the hosts have followed in turns, at $since"
+  for host in h1 h2 h3; do
+    within 120 patroni_follows "$host" "$next" 'up to date'
+    is '' host_run "$host" "sed -n '/ $next\$/,\$p' /run/followed | grep -w $former || true"
+    host_run "$host" rm /etc/etcd/hooks.d/follower.yaml
+  done
 }
 
 # The site.

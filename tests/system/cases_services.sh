@@ -39,6 +39,23 @@ check_announcer_upgrade() {
   is "" host_run h1 /usr/libexec/oxetcd/upgrade-announcers
 }
 
+# check_crash_loop: check that an announced service of h1 keeps restarting through an outage, and is not announced meanwhile.
+check_crash_loop() {
+  printf '%s\n' '[Service]' 'ExecStartPre=/bin/sh -c "sleep 0.2; test ! -e /run/outage"' 'ExecStart=/bin/sleep infinity' \
+    Restart=always RestartSec=3 | host_run h1 'cat >/run/systemd/system/flaky.service'
+  host_run h1 'echo ETCD_ANNOUNCE_VALUE=up >/etc/etcd/announce.d/flaky.conf'
+  host_run h1 'systemctl enable --quiet --runtime etcd-announce@flaky && systemctl start flaky'
+  within 20 host_run h1 'etcdctl ls /services/flaky | grep -q .'
+
+  host_run h1 'touch /run/outage; systemctl kill --signal=KILL flaky'
+  within 60 host_run h1 'systemctl show -P NRestarts flaky | grep -x "[6-9]"'
+  is "" host_run h1 etcdctl ls /services/flaky
+
+  host_run h1 rm /run/outage
+  within 30 host_run h1 'etcdctl ls /services/flaky | grep -q .'
+  host_run h1 systemctl stop flaky
+}
+
 case_announce_and_lock() {
   local name key pid unit units
   install_on_disk h1
@@ -64,6 +81,8 @@ case_announce_and_lock() {
   host_run h1 systemctl kill -s KILL web
   within 20 host_run h1 "journalctl -u etcd-announce@web | grep -c withdrew | grep -qx 2"
   within 20 host_run h1 etcdctl get "$key"
+
+  check_crash_loop
 
   # The same by a cloud-config: applied, applied again, changed, and without the item.
   cp "$units/web.service" "$units/db.service"

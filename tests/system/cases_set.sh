@@ -52,11 +52,12 @@ END
   host_run h1 'etcdctl set /config/app/other kept; etcdctl set /config/app/port 8080; etcdctl rollout wait /config/app' >/dev/null
   state=$(print_set_state h1)
 
-  says "$(print_failure 5 host_run h1 etcdctl set /config/app/port oops --undo-on-failure)" 'was undone'
+  says "$(print_failure 5 host_run h1 etcdctl set /config/app/port oops --undo-on-failure)" \
+    '^h., h.: not changed$' '^Change [0-9]+ failed and was undone. /config/app/port is 8080 again on all 3 hosts.$'
   is 1 count_set_loads oops
   is "$state" print_set_state h1
 
-  says "$(print_failure 5 host_run h2 etcdctl set /config/app/tuning/threads many --undo-on-failure)" 'was undone'
+  says "$(print_failure 5 host_run h2 etcdctl set /config/app/tuning/threads many --undo-on-failure)" 'was undone' 'threads is unset again'
   is 1 count_set_loads many
   is "$state" print_set_state h1
 }

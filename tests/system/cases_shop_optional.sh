@@ -58,11 +58,11 @@ scenario_shop_main_crash_loop() { # optional
   shop_set shop healthy-for 12
   shop_edit page 's/shop /steady shop /'
   said=$(print_failure 5 shop_run 'etcdctl apply .')
-  [[ ! $said =~ [0-9]' was undone' ]] || fail "the good change was undone: $said"
+  [[ ! $said =~ [0-9]' failed and was undone' ]] || fail "the good change was undone: $said"
   says "$(host_run h6 curl http://h2:8000/ http://h3:8000/)" 'steady shop .* on h2' 'steady shop .* on h3'
 
   shop_edit unit s/http.server/http.servr/
-  says "$(print_failure 5 shop_run 'etcdctl apply .')" '[0-9] was undone'
+  says "$(print_failure 5 shop_run 'etcdctl apply .')" '[0-9] failed and was undone'
 
   host_run h1 'rm -r /run/systemd/system/shop.service.d; systemctl daemon-reload; systemctl restart shop'
   within 180 shop_run 'etcdctl status .'
@@ -86,7 +86,7 @@ scenario_shop_crash_loop() { # optional
   shop_edit shop /^healthy-for/d
   shop_edit page 's/shop /calm shop /'
   said=$(print_failure 5 shop_run 'etcdctl apply .')
-  [[ ! $said =~ [0-9]' was undone' ]] || fail "the good change was undone: $said"
+  [[ ! $said =~ [0-9]' failed and was undone' ]] || fail "the good change was undone: $said"
   says "$(host_run h6 curl http://h2:8000/ http://h3:8000/)" 'calm shop .* on h2' 'calm shop .* on h3'
 
   host_run h1 rm /srv/outage

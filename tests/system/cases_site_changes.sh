@@ -19,7 +19,7 @@ scenario_site_apply() {
   wait "$applying"
   site_has_events up 2 || fail "apply has not waited for both: $(xargs -a "$(site_log)")"
   site_check_no_outage "again $new"
-  says "$(cat "$said")" '^change [0-9]+: 2 changed' '^h4: applied' '^h5: applied'
+  says "$(cat "$said")" '^change [0-9]+: 2 changed' '^h4, h5: applied'
   is 1 site_count_down
   is 2 bash -c "cut -d ' ' -f 4- '$(site_requests)' | sort -u | wc -l"
   is "" site_ci 'etcdctl diff values.yaml'
@@ -145,7 +145,8 @@ site_print_files() {
 site_check_one_failed() {
   site_end_load "$2"
   is "$(site_first_down)" bash -c "cut -d ' ' -f 1 '$(site_log)' | sort -u"
-  says "$1" "failed on $(site_first_down)"
+  # `rollout wait` names the cause of the halt, and `apply` the state of the host.
+  says "$1" "failed on $(site_first_down)|$(site_first_down): rolled back"
 }
 
 site_start_prometheus() {
@@ -166,7 +167,7 @@ scenario_site_bad_value() {
   said=$(site_guide alice hooks/bad-value)
   says "$said" "/services/web/$(site_first_down) has died"
   within 60 site_has_hooks "rolled back" 1
-  within 60 site_has_hooks halted 1
+  within 60 site_has_hooks "not changed" 1
   failed=$(site_first_down)
   is "$failed" site_list_hooks "rolled back"
   says "$(print_failure 5 host_run h3 etcdctl doctor)" "failed on $failed"

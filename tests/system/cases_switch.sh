@@ -191,7 +191,9 @@ case_old_script() {
     dpkg -i oxetcd_*.deb; test ! -e /etc/etcd/default-api'
   within 20 is_active h1 etcd
   is ours host_run h1 etcdctl get /new
-  succeeds "$(print_block docs/migrate/back-to-etcd.md "After a switch with release 0.1.0" 1)"
+  succeeds 'apt-get remove oxetcd
+    mv -T /var/lib/etcd-before-oxetcd /var/lib/etcd/default
+    apt-get install -o Dpkg::Options::=--force-confold etcd-server etcd-client'
   is value print_old_key
   is_refused 'dpkg -P etcd-server' "apt-get purge oxetcd"
   succeeds 'apt-get purge oxetcd; systemctl restart etcd'
@@ -314,4 +316,27 @@ case_rpm_switch() {
     systemctl is-enabled etcd; systemctl start etcd; dpkg-deb -x oxetcd_*.deb new; new/usr/bin/etcd -dry-run'
   has_said "data: /var/lib/etcd/default.etcd, 1 key"
   is value print_old_key
+}
+
+# etcd 3.3 keeps running when the package is refused, and the manual's steps move both its keyspaces.
+case_old_etcd() { # optional
+  local before
+  HOSTS_BASE=$(hosts_etcd33_base) host_make h1
+  rm "$(host_disk h1)/etc/credstore/etcd.peer-secret"
+  cp "$SYSTEM_DEB" "$(host_disk h1)/root"
+  host_boot h1
+  within 30 host_run h1 ETCDCTL_API=3 etcdctl put old value
+  succeeds 'etcdctl set /of-v2 tree'
+
+  before=$(print_property h1 etcd InvocationID)
+  is_refused 'DEBIAN_FRONTEND=noninteractive apt-get install -y ./oxetcd_*.deb' 'From etcd 3.3'
+  is_active h1 etcd
+  is "$before" print_property h1 etcd InvocationID
+  is "" host_run h1 'dpkg --audit; find /etc/dpkg/dpkg.cfg.d -name "oxetcd*"'
+
+  guide h1 from-etcd/old-save >/dev/null
+  guide h1 from-etcd/old-switch >/dev/null
+  check_serves
+  guide h1 from-etcd/old-import >/dev/null
+  is tree host_run h1 ETCDCTL_API=2 etcdctl --endpoints 127.0.0.1:2379 get /of-v2
 }

@@ -21,7 +21,7 @@ create_authority() {
   local name
   openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 365 -subj /CN=ca -keyout ca.key -out ca.crt \
     -addext keyUsage=keyCertSign 2>>openssl.log
-  # With authentication, etcd's gateway refuses a common name.
+  # With authentication, etcd's gateway refuses a common name, and Patroni uses the gateway.
   issue client /O=clients
   for name in "$@"; do issue "$name" "/O=members" "subjectAltName=IP:$(host_address "$name"),IP:127.0.0.1"; done
 }

@@ -88,6 +88,13 @@ hosts_etcd_base() {
     etcd-server etcd-client patroni python3-etcd postgresql rpm
 }
 
+# hosts_etcd33_base: the same with etcd 3.3 of Debian 11, which Ubuntu 22.04 has too, and with apt-utils, as a server has it.
+hosts_etcd33_base() {
+  hosts_derive etcd33-1 'sed -i "p; s/ bookworm / bullseye /" /etc/apt/sources.list; apt-get update -q
+    DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends etcd-server/bullseye etcd-client/bullseye' \
+    apt-utils
+}
+
 # hosts_shop_base: the same with Python, git and sudo. apt can install nginx from a folder.
 hosts_shop_base() {
   hosts_derive shop-1 'mkdir /srv/debian; cd /srv/debian; apt-get download nginx nginx-common

@@ -1,4 +1,4 @@
-"""etcdctl with ETCDCTL_DEFAULT_API=3 beside etcd 3.5's own, and what it does without that setting."""
+"""etcdctl with the default API 3 beside etcd 3.5's own, and what it does with 2."""
 
 import json
 import os
@@ -524,12 +524,10 @@ def test_the_setting_decides_on_the_keyspace(pair, processes):
     pair.succeed("set c/a tree")
     for variables in (own, {"ETCDCTL_API": "2"}):
         assert pair.succeed("get c/a", **variables) == "tree\n"
-    warned = pair.run(pair.ours, "get c/a", ETCDCTL_API="3", **own)
-    assert warned.stdout == "tree\n" and "ETCDCTL_DEFAULT_API=3" in warned.stderr
+    assert pair.succeed("get c/a", ETCDCTL_API="3", **own) == "c/a\n1\n"
     for line in ("put a b", "del a", "lease list", "elect e p", "compaction 2", "get a --prefix", "member list -w table"):
         refused = pair.run(pair.ours, line, **own)
-        assert refused.returncode == 1 and "ETCDCTL_DEFAULT_API=3" in refused.stderr and "etcdctl v3" in refused.stderr
-        assert "default-api" not in refused.stderr
+        assert refused.returncode == 1 and "export ETCDCTL_API=3" in refused.stderr and "etcdctl v3" in refused.stderr
     pair.succeed("user add u:secret", **own)
     pair.succeed("role add r", **own)
     both = ["-w table endpoint hashkv --dial-timeout 5s --command-timeout 30s", "endpoint health", "defrag", "move-leader",
@@ -550,53 +548,3 @@ def test_the_setting_decides_on_the_keyspace(pair, processes):
     pair.variables.update(ETCDCTL_USER="u", ETCDCTL_PASSWORD="secret")
     pair.start(processes, "user", pair.ours, "exec-watch c/a --initial -- printenv ETCDCTL_USER ETCDCTL_PASSWORD")
     wait_for(lambda: "u\nsecret\n" in processes.read_log("user"), "the command of a hook has the user")
-
-
-def run_without_setting(pair, line, **variables):
-    """Run our program without ETCDCTL_DEFAULT_API, and return its status and stderr."""
-    environment = {"PATH": os.environ["PATH"], "ETCDCTL_CONFIG": "/dev/null", **pair.variables, **variables}
-    done = subprocess.run([pair.ours, *line.split()], env=environment, capture_output=True, text=True, timeout=TIMEOUT, check=False)
-    return done.returncode, done.stderr
-
-
-def test_the_api_variable_causes_only_true_warnings(start_cluster, programs, upstream35):
-    pair = Pair(programs, upstream35, start_cluster(size=1).members[0].client_url)
-
-    def expect(line, status):
-        actual, error = run_without_setting(pair, line, ETCDCTL_API="3")
-        assert actual == status, f"{line}: {error}"
-        return error
-
-    status, error = run_without_setting(pair, "role add root")
-    assert status == 1 and "already exists" in error
-    for line in ("member list", "role list"):
-        error = expect(line, 0)
-        assert "ETCDCTL_DEFAULT_API=3" in error and "v2 API" not in error, line
-    for line in ("put a b", "compact 1", "get a --prefix", "user get nobody"):
-        assert "ETCDCTL_DEFAULT_API=3" in expect(line, 1), line
-
-    setup = ["role add web", "user add root:pw", "role add root", "user grant-role root root", "auth enable"]
-    for line in ("alarm list", *setup, "-u root:pw user list"):
-        assert "ETCDCTL_API" not in expect(line, 0), line
-    assert "already exists" in expect("-u root:pw role add web", 1)
-
-
-def test_an_ignored_variable_of_etcd_is_named(start_cluster, programs, upstream35):
-    pair = Pair(programs, upstream35, start_cluster(size=1).members[0].client_url)
-
-    def expect(line, status, **variables):
-        actual, error = run_without_setting(pair, line, ETCDCTL_WRITE_OUT="json", **variables)
-        assert actual == status, f"{line}: {error}"
-        return error
-
-    both = "ETCDCTL_WRITE_OUT, ETCDCTL_HEX are ignored; to use them, set ETCDCTL_DEFAULT_API=3"
-    assert both in expect("endpoint status", 0, ETCDCTL_API="3", ETCDCTL_HEX="true")
-    one = "ETCDCTL_WRITE_OUT is ignored"
-    assert one in expect("endpoint status", 0)
-    assert one in expect("member list", 0, ETCDCTL_API="3")
-    assert one in expect("v3 get a --rev 9", 4, ETCDCTL_API="3")
-
-    for line in ("endpoint status -w table", "ls"):
-        assert "ignored" not in expect(line, 0, ETCDCTL_API="3"), line
-    for choice in ({"ETCDCTL_API": "2"}, {"ETCDCTL_DEFAULT_API": "2"}, SETTING):
-        assert "ignored" not in expect("endpoint status", 0, **choice), choice

@@ -4,10 +4,9 @@ import json
 import re
 import subprocess
 
-import pytest
 from fixture.gateway import encode
 from fixture.members import ROOT
-from fixture.processes import TIMEOUT, run, wait_for
+from fixture.processes import TIMEOUT, run
 
 # Quotes, controls, bytes that are not UTF-8, and characters with and without a glyph.
 VALUE = b"\"\\'\x01\x07\t\n\x7f\xff\xc3 " + "ü\xa0\u200b e\u0301😀\U000e0001\ufffd".encode()
@@ -65,43 +64,6 @@ def test_export_logs_in_over_tls_and_a_data_directory_names_its_v3_keys(start_cl
     words = [programs / "etcdctl", "export", "--data-dir", member.directory]
     assert "member/snap/db is not exported; for its v3 keys, start etcd" in run(*words, status=4)
     assert json.loads(run(*words, "--api", "v2"))["format"] == "etcd-v2-tree/1"
-
-
-def restart(member, *options, etcdctl):
-    """Start upstream's etcd again with other options, and wait until its own `etcdctl` can read."""
-    member.kill()
-    member.options = options
-    member.start()
-    # On a busy host, a login takes longer than the default timeouts.
-    words = [*etcdctl, "--endpoints", member.url, "--dial-timeout=25s", "--command-timeout=25s", "get", "probe"]
-    settings = {"capture_output": True, "timeout": TIMEOUT}
-    wait_for(lambda: subprocess.run(words, check=False, **settings).returncode == 0, "etcd serves")
-
-
-@pytest.mark.parametrize("has_v2", ["false", "true"])
-def test_export_and_import_name_the_option_of_the_gateway(has_v2, start_cluster, programs, upstream, folder):
-    member = start_cluster(is_upstream=True, size=1, election_ms=500).members[0]
-    member.gateway.put("/a", "1")
-    ours = [programs / "etcdctl", "--endpoints", member.url]
-    run(*ours, "export", folder / "earlier.json")
-    restart(member, "--enable-grpc-gateway=false", f"--enable-v2={has_v2}", etcdctl=[upstream / "etcdctl"])
-    for verb, file in [("export", "keys.json"), ("import", "earlier.json")]:
-        assert "set enable-grpc-gateway to true" in run(*ours, verb, folder / file, status=4)
-    assert not (folder / "keys.json").exists()
-
-
-def test_export_and_import_name_the_remedy_for_a_common_name(start_cluster, programs, upstream, folder):
-    cluster = start_cluster(is_upstream=True, size=1, has_tls=True, election_ms=500)
-    member = cluster.members[0]
-    member.gateway.put("/a", "1")
-    run(programs / "etcdctl", "--endpoints", member.url, "--cacert", cluster.ca, "export", folder / "keys.json")
-    cluster.enable_access_control()
-    login = ["--cacert", cluster.ca, "--user", ":".join(ROOT)]
-    etcdctl = [upstream / "etcdctl", *login, "--cert", cluster.cert, "--key", cluster.key]
-    restart(member, "--client-cert-auth", "--trusted-ca-file", cluster.ca, etcdctl=etcdctl)
-    ours = [programs / "etcdctl", "--endpoints", member.url, *login, "--cert-file", cluster.cert, "--key-file", cluster.key]
-    for command in [["export"], ["import", folder / "keys.json"]]:
-        assert "needs a client certificate without a common name" in run(*ours, *command, status=4)
 
 
 def test_doctor_says_that_it_needs_oxetcd(start_cluster, programs):

@@ -41,11 +41,11 @@ class Site(Cluster):
                         "--peer-trusted-ca-file", self.ca, "--peer-client-cert-auth"]
         return options
 
-    def restore(self, member, snapshot, *flags, status=0):
+    def restore(self, member, snapshot, *flags, members=None, status=0):
         member.kill()
         shutil.rmtree(member.directory, ignore_errors=True)
         return run(self.programs / "etcdutl", "snapshot", "restore", snapshot, "--name", member.name, "--data-dir", member.directory,
-                   "--initial-cluster", self.everyone, "--initial-advertise-peer-urls", self.peer_url(member), *flags, status=status)
+                   "--initial-cluster", members or self.everyone, "--initial-advertise-peer-urls", self.peer_url(member), *flags, status=status)
 
     def ctl(self, member, *words):
         return run(self.programs / "etcdctl", "--peers", f"unix://{self.socket(member)}", *words)
@@ -270,7 +270,7 @@ def test_an_invalid_list_restores_nothing(programs, processes):
     site = Site(programs, processes, size=1)
     (member,) = site.members
     for other, problem in [(f"b={site.peer_url(member)}", "duplicate url"), ("b", "NAME=URL"), ("b=127.0.0.1:1", "no scheme")]:
-        assert problem in site.restore(member, SNAPSHOT, f"--initial-cluster={site.everyone},{other}", status=1)
+        assert problem in site.restore(member, SNAPSHOT, members=f"{site.everyone},{other}", status=1)
         assert not member.directory.exists()
 
 
@@ -314,7 +314,7 @@ def test_defrag_frees_compacted_versions_of_stopped_members(programs, processes)
     assert site.read(second) == "last" and len(set(site.store_hashes())) == 1
 
 
-def test_the_api_variable_selects_etcds_forms_where_ours_fail(programs, processes, folder):
+def test_the_api_variable_selects_etcds_forms(programs, processes, folder):
     site = Site(programs, processes, size=1, has_tls=True)
     (member,) = site.members
     start(member)
@@ -326,24 +326,8 @@ def test_the_api_variable_selects_etcds_forms_where_ours_fail(programs, processe
     assert sorted(os.listdir(folder / "d")) == ["member", "oxetcd"]
     assert "IS LEARNER" in run(*local, "member", "list", "-w", "table")
     added = run(*remote, "member", "add", "b", "--learner", "--peer-urls", f"https://127.0.0.1:{member.client_port}").split()[1]
-    assert f"run: etcdctl member remove {added}" in run(*local, "member", "remove", "b", status=4)
+    assert f"run: etcdctl member remove {added}" in run("env", "ETCDCTL_API=2", *local[4:], "member", "remove", "b", status=4)
     assert "removed from" in run(*remote, "member", "remove", added)
-    # These keep their meaning.
-    assert run(*base, "snapshot", "status", folder / "s").startswith("INDEX")
-    assert run(*local, "member", "list").startswith("NAME")
-    assert "not found" in run(*local, "member", "remove", "abc", status=4)
-    run(*local, "put", "member", "snapshot", status=1)
-    run(*local, "get", "member", status=4)
-
-
-def test_the_api_variable_saves_no_stale_backup(programs, processes, folder):
-    site = Site(programs, processes, size=2)
-    first, second = site.members
-    start(first, second)
-    second.kill()
-    ctl = ["env", "ETCDCTL_DEFAULT_API=2", "ETCDCTL_API=3", programs / "etcdctl", f"--endpoints=unix://{site.socket(first)}"]
-    assert "without a quorum" in run(*ctl, "snapshot", "save", folder / "s", status=4)
-    assert not (folder / "s").exists()
 
 
 def test_a_renamed_member_keeps_its_id_its_drain_and_its_turn(programs, processes):

@@ -1,0 +1,156 @@
+"""Hosts with another etcd: one whose user owns /etc/etcd, and one that is too old to be replaced. Needs root."""
+
+import json
+from pathlib import Path
+
+import pytest
+from fixture.manual import ROOT, guide_block
+from fixture.namespaces import NamespaceHost, enter_private_network
+from fixture.processes import run, wait_for
+
+SEPARATE = Path(ROOT, "packaging/client/separate-directory")
+GENERATOR = Path(ROOT, "units/system-generators/oxetcd")
+OTHER_ETCD = Path(ROOT, "packaging/libexec/other-etcd")
+NEEDRESTART = Path(ROOT, "packaging/etc/needrestart.conf")
+
+UNITS = [f"{name}.service" for name in ("etcd", "etcd-reboot", "etcd-hooks", "etcd-hook@a", "etcd-announce@a", "nginx")]
+
+GIVE_TO_ETCD = "mkdir -p /etc/etcd; chown etcd: /etc/etcd; chmod 0700 /etc/etcd"
+ANNOUNCER_OF_ETCD = "mkdir -p /etc/etcd/announce.d; echo ETCD_ANNOUNCE_VALUE=up >/etc/etcd/announce.d/web.conf; chown -R etcd: /etc/etcd"
+CONFD = """
+mkdir -p /etc/confd/conf.d /etc/confd/templates; cd /etc/confd
+printf '%s\n' 'backend = "etcdv3"' 'nodes = ["http://127.0.0.1:2479"]' >confd.toml
+printf '%s\n' '[template]' 'src = "a.tmpl"' 'dest = "/run/a.conf"' 'keys = ["/a"]' >conf.d/a.toml
+echo '{{getv "/a"}}' >templates/a.tmpl
+"""
+
+
+@pytest.fixture
+def host(programs, processes):
+    """A host that reads its own client.conf, in a network of its own."""
+    with enter_private_network():
+        host = NamespaceHost(processes, programs, "host")
+        host.run("rm", "-rf", "/etc/oxetcd")
+        host.enter += ["env", "-u", "ETCDCTL_CONFIG"]
+        yield host
+
+
+@pytest.fixture
+def put(host, upstream35):
+    """Start etcd at a port that only confd's settings name, and return a function that writes the key /a there."""
+    url = "http://127.0.0.1:2479"
+    options = ["--data-dir=/var/lib/etcd", f"--listen-client-urls={url}", f"--advertise-client-urls={url}"]
+    host.processes.start("etcd", *host.enter, upstream35 / "etcd", *options)
+    wait_for(lambda: "serving client traffic" in host.processes.read_log("etcd"), "etcd serves")
+    host.run("sh", "-ec", CONFD)
+    return lambda value: host.run(upstream35 / "etcdctl", f"--endpoints={url}", "put", "/a", value)
+
+
+def start_hooks(host, put, value):
+    put(value)
+    hooks = host.processes.start("hooks", *host.enter, "etcdctl", "hook", "run", "--all")
+    file = host.root / "run/a.conf"
+    wait_for(lambda: file.exists() and file.read_text() == f"{value}\n", "the hook has written its file")
+    return hooks
+
+
+def read_status(host):
+    return host.run("sh", "-c", "etcdctl hook status 2>&1 || true")
+
+
+def test_converted_hooks_run_and_the_owner_cannot_add_any(host, put):
+    host.run("sh", "-ec", GIVE_TO_ETCD)
+    assert "/etc/oxetcd" in host.run(SEPARATE, "install")
+    assert host.run("etcdctl", "hook", "convert", "/etc/confd").split() == ["/etc/oxetcd/client.conf", "/etc/oxetcd/hooks.d/a.yaml"]
+
+    foreign = json.dumps({"api": "v3", "key": "/a", "initial": True, "command": "touch /run/foreign"})
+    script = 'cd /etc/etcd; mkdir hooks.d; echo "$0" >hooks.d/foreign.yaml; echo invalid >client.conf'
+    host.run("runuser", "-u", "etcd", "--", "sh", "-ec", script, foreign)
+
+    start_hooks(host, put, "one")
+    assert [hook["name"] for hook in json.loads(host.run("etcdctl", "-o", "json", "hook", "list"))] == ["a"]
+    assert "/etc/etcd/hooks.d/foreign.yaml is not read as a hook" in read_status(host)
+    assert not (host.root / "run/foreign").exists()
+
+
+def test_a_directory_of_root_stays_in_use_until_its_owner_changes(host, put):
+    host.run("mkdir", "/etc/etcd")
+    assert host.run(SEPARATE, "install") == ""
+    assert "/etc/etcd/hooks.d/a.yaml" in host.run("etcdctl", "hook", "convert", "/etc/confd")
+    hooks = start_hooks(host, put, "one")
+    assert "/etc/oxetcd" not in read_status(host)
+
+    host.run("sh", "-ec", GIVE_TO_ETCD)
+    assert "no hook will start again" in read_status(host)
+    hooks.terminate()
+    hooks.wait()
+    assert "in /etc/oxetcd instead" in run(*host.enter, "etcdctl", "hook", "run", "--all", status=1)
+
+    # An upgrade must not take the hooks out of use.
+    host.run(SEPARATE, "upgrade")
+    assert not (host.root / "etc/oxetcd").exists()
+
+    host.run("sh", "-ec", "mkdir /etc/oxetcd; mv /etc/etcd/hooks.d /etc/etcd/client.conf /etc/oxetcd")
+    start_hooks(host, put, "two")
+
+
+@pytest.mark.parametrize(("action", "is_kept"), [("install", False), ("upgrade", True)])
+def test_files_of_the_user_etcd_stay_in_use_only_at_an_upgrade(host, action, is_kept):
+    host.run("sh", "-ec", ANNOUNCER_OF_ETCD)
+    host.run(SEPARATE, action)
+    assert (host.root / "etc/oxetcd").exists() != is_kept
+
+
+def test_the_manual_moves_the_files_out_of_their_owners_reach(host):
+    host.run("sh", "-ec", ANNOUNCER_OF_ETCD)
+    host.run("sh", "-ec", "\n".join(["systemctl() { :; }", *guide_block("install/separate").lines]))
+    assert (host.root / "etc/oxetcd/announce.d/web.conf").read_text() == "ETCD_ANNOUNCE_VALUE=up\n"
+    assert host.run("find", "/etc/oxetcd", "!", "-user", "root") == ""
+
+
+def test_the_converter_writes_nothing_that_would_not_run(host, put):
+    host.run("sh", "-ec", GIVE_TO_ETCD)
+    assert "--to /etc/oxetcd" in run(*host.enter, "etcdctl", "hook", "convert", "/etc/confd", status=1)
+    assert list((host.root / "etc/etcd").iterdir()) == []
+
+    host.run("etcdctl", "hook", "convert", "/etc/confd", "--to", "/etc/oxetcd")
+    start_hooks(host, put, "one")
+
+
+def test_announcers_read_only_the_directory_that_is_in_use(host):
+    host.run(GENERATOR, "/run/generated")
+    assert not (host.root / "run/generated").exists()
+
+    host.run("mkdir", "/etc/oxetcd")
+    host.run(GENERATOR, "/run/generated")
+    [drop_in] = (host.root / "run/generated/etcd-announce@.service.d").iterdir()
+    assert drop_in.read_text().split() == ["[Service]", "EnvironmentFile=", "EnvironmentFile=-/etc/oxetcd/announce.d/%i.conf"]
+
+
+@pytest.mark.parametrize(("package", "exempt"), [
+    ("oxetcd", UNITS[:-1]),
+    ("oxetcd-client", UNITS[2:-1]),
+    ("removed", []),
+])
+def test_needrestart_leaves_the_units_of_the_installed_package_alone(host, package, exempt):
+    host.run("sh", "-ec", f"mount -t tmpfs none /usr/libexec; mkdir /usr/libexec/{package}")
+    script = 'do shift; die $@ if $@; for my $unit (@ARGV) { print "$unit\\n" if grep { $unit =~ $_ } keys %{$nrconf{override_rc}} }'
+    assert host.run("perl", "-e", script, NEEDRESTART, *UNITS).split() == exempt
+
+
+@pytest.mark.parametrize(("version", "state", "has_data", "is_refused"), [
+    ("3.3.25+dfsg-7ubuntu0.22.04.2", "install ok installed", True, True),
+    ("3.3.25+dfsg-6+b6", "deinstall ok config-files", True, True),
+    ("3.3.25+dfsg-6+b6", "install ok installed", False, False),
+    ("3.4.23-4+b4", "install ok installed", True, False),
+    ("9:0.8.0-1", "install ok installed", True, False),
+])
+def test_only_the_data_of_an_etcd_before_3_4_stops_the_installation(host, version, state, has_data, is_refused):
+    host.run("mkdir", "-p", "/var/lib/dpkg", "/var/lib/etcd/default/member/snap")
+    fields = f"Status: {state}\nVersion: {version}\nArchitecture: all\nMaintainer: T <t@example.com>\nDescription: test\n"
+    (host.root / "var/lib/dpkg/status").write_text(f"Package: etcd-server\n{fields}")
+    if has_data:
+        (host.root / "var/lib/etcd/default/member/snap/db").touch()
+
+    said = run(*host.enter, OTHER_ETCD, "too-old", status=0 if is_refused else 1)
+    assert ("the data of etcd 3.3.25," in said) == is_refused

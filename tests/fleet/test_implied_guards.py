@@ -1,0 +1,317 @@
+"""The rollback and the turns that a hook gets without writing them, and how they spare expiring keys. Needs root."""
+
+import os
+import tempfile
+from pathlib import Path
+
+import pytest
+from fixture.hooks import HookHost
+from fixture.processes import wait_for
+from fixture.turns import open_rollout, start_daemons
+from test_reverse_proxy import Proxied
+
+# The first line is the release, which the command judges. The second is a fact.
+TEMPLATE = "{{ get('/config/app/value') }}\n{{ get('/config/app/primary', 'none') }}"
+VERIFY = "echo $(cat app.conf) >>verified; ! grep -q 'wrong\\|dead' app.conf"
+IMPLIED = {"rollout": None, "on_failure": None, "verify": VERIFY, "verify_timeout": 2}
+
+
+@pytest.fixture(scope="module")
+def daemons(programs, shared_processes):
+    return start_daemons(programs, shared_processes)
+
+
+@pytest.fixture(params=["v2", "v3"])
+def rollout(processes, daemons, request):
+    with open_rollout(processes, daemons, request.param) as opened:
+        opened.admin.put("n0", name="primary")
+        remove_primary(opened.admin)
+        yield opened
+
+
+def configure(host, dest=None, template=TEMPLATE, **settings):
+    return host.configure(templates=[{"dest": str(dest or host.file), "inline": template}], **IMPLIED | settings)
+
+
+def start(rollout, **settings):
+    rollout.admin.put("first")
+    for host in rollout.hosts:
+        configure(host, **settings).start()
+    for host in rollout.hosts:
+        host.wait_for("up to date", "first\nnone")
+
+
+def put_primary(host, name):
+    if host.api == "v2":
+        host.ctl("set", "/config/app/primary", name, "--ttl", "600")
+    else:
+        lease = host.ctl("v3", "lease", "grant", "600").split()[1]
+        host.ctl("v3", "put", "/config/app/primary", name, "--lease", lease)
+
+
+def remove_primary(host):
+    host.ctl(*(["v3", "del"] if host.api == "v3" else ["rm"]), "/config/app/primary")
+
+
+def list_primaries(host):
+    """List the successive primaries with which the host has run `verify`."""
+    names = [line.split()[1] for line in (host.folder / "verified").read_text().splitlines() if len(line.split()) == 2]
+    return [name for index, name in enumerate(names) if names[index - 1 : index] != [name]]
+
+
+def test_a_bad_value_reaches_one_host_and_all_follow_a_failover_during_the_halt(rollout):
+    start(rollout)
+    rollout.admin.put("wrong")
+    first, others = rollout.find_first("wrong")
+    first.wait_for("rolled back", "first\nnone")
+
+    put_primary(rollout.admin, "n1")
+    first.wait_for("rolled back", "first\nn1")
+    for host in others:
+        host.wait_for("halted", "first\nn1")
+
+    # The release that last passed outlives the hook's process.
+    others[0].kill()
+    others[0].start()
+    put_primary(rollout.admin, "n2")
+    for host in others:
+        host.wait_for("halted", "first\nn2")
+    first.wait_for("rolled back", "first\nn2")
+    assert [host.count("begins", "wrong") for host in (first, *others)] == [1, 0, 0]
+
+    rollout.admin.put("second")
+    rollout.wait_until_applied("second\nn2")
+
+
+def test_all_follow_their_first_expiring_key_while_a_bad_template_is_halted(rollout):
+    start(rollout)
+    for host in rollout.hosts:
+        configure(host, template=TEMPLATE + "\nwrong")
+    rollout.wait_for_halt()
+    for host in rollout.hosts:
+        wait_for(lambda host=host: host.read_status().get("status") in ("halted", "rolled back"), f"{host.name} has the edit")
+
+    put_primary(rollout.admin, "n1")
+    wait_for(lambda: {host.read() for host in rollout.hosts} == {"first\nn1"}, "all hosts follow the primary")
+
+
+def test_an_expiring_key_takes_no_turn_and_is_not_rolled_back(rollout):
+    start(rollout)
+    holds = [host.flag("hold-first") for host in rollout.hosts]
+    put_primary(rollout.admin, "n1")
+    for host in rollout.hosts:
+        host.wait_for_count("begins", "first", 2)
+    for hold in holds:
+        hold.unlink()
+
+    put_primary(rollout.admin, "dead")
+    for host in rollout.hosts:
+        host.wait_for("failing", "first\ndead", "verify")
+    assert not rollout.read()["halt"]
+
+    put_primary(rollout.admin, "n2")
+    for host in rollout.hosts:
+        host.wait_for("up to date", "first\nn2")
+        assert list_primaries(host)[-2:] == ["dead", "n2"]
+
+
+def test_a_rollback_brings_no_older_expiring_value_back(rollout):
+    start(rollout)
+    put_primary(rollout.admin, "n1")
+    rollout.wait_until_applied("first\nn1")
+
+    holds = [host.flag("hold-bad") for host in rollout.hosts]
+    rollout.admin.put("bad")
+    first, others = rollout.find_first("bad")
+    put_primary(rollout.admin, "n2")
+    for host in others:
+        host.wait_for("waiting for its turn", "first\nn2")
+    for hold in holds:
+        hold.unlink()
+
+    first.wait_for("rolled back", "first\nn2")
+    assert list_primaries(first) == ["none", "n1", "n2"]
+
+
+def test_a_rollback_does_not_wait_for_a_key_that_has_expired_during_the_change(rollout):
+    host = rollout.admin
+    host.put("first")
+    put_primary(host, "n1")
+    configure(host, template=TEMPLATE.replace(", 'none'", "")).start().wait_for("up to date", "first\nn1")
+
+    hold = host.flag("hold-bad")
+    host.put("bad")
+    host.wait_for_count("begins", "bad")
+    remove_primary(host)
+    hold.unlink()
+
+    host.wait_for_count("serves", "first", 2)
+    assert host.read() == "first\nn1"
+    put_primary(host, "n2")
+    host.wait_for("rolled back", "first\nn2")
+
+
+def test_frequent_expiring_keys_do_not_keep_a_bad_value_from_failing(rollout):
+    start(rollout)
+    rollout.admin.put("wrong")
+    first, _ = rollout.find_first("wrong")
+    names = (f"n{number}" for number in range(10**6))
+
+    def has_halted():
+        put_primary(rollout.admin, next(names))
+        return rollout.read()["halt"]
+
+    wait_for(has_halted, "the rollout halts")
+    put_primary(rollout.admin, "last")
+    first.wait_for("rolled back", "first\nlast")
+
+
+@pytest.mark.parametrize("settings", [{}, {"verify": None, "verify_timeout": None, "rollout": {"at-once": 1}, "on_failure": "rollback"}])
+def test_a_new_hook_takes_turns_and_removes_its_bad_file(rollout, settings):
+    rollout.admin.put("bad")
+    for host in rollout.hosts:
+        configure(host, **settings).start()
+
+    first, others = rollout.find_first("bad")
+    first.wait_for("rolled back", None)
+    for host in others:
+        host.wait_for("halted", None)
+    assert [host.count("begins", "bad") for host in others] == [0, 0]
+
+    rollout.admin.put("first")
+    rollout.wait_until_applied("first\nnone")
+
+
+def test_the_other_choices_give_all_hosts_the_value_at_once_and_keep_it(rollout):
+    rollout.admin.put("first")
+    for host in rollout.hosts:
+        configure(host, rollout=False, on_failure="continue").start().wait_for("up to date", "first\nnone")
+
+    rollout.admin.put("wrong")
+    for host in rollout.hosts:
+        host.wait_for("failing", "wrong\nnone")
+    assert rollout.list_registered() == []
+
+
+def test_a_hook_that_gains_implied_turns_does_not_repeat_its_rolled_back_change(rollout):
+    host = rollout.admin
+    host.put("first")
+    configure(host, rollout=False, on_failure="rollback").start().wait_for("up to date", "first\nnone")
+    host.put("wrong")
+    host.wait_for("rolled back", "first\nnone")
+    host.kill()
+
+    configure(host, on_failure="rollback").start()
+    rollout.wait_for_halt()
+    host.wait_for("rolled back", "first\nnone")
+    assert host.count("begins", "wrong") == 1
+
+
+def test_a_hook_that_gains_implied_turns_after_a_rollback_follows_the_next_failover(rollout):
+    host = rollout.admin
+    host.put("first")
+    configure(host, rollout=False, on_failure="rollback").start().wait_for("up to date", "first\nnone")
+    put_primary(host, "dead")
+    host.wait_for("rolled back", "first\nnone")
+    host.kill()
+
+    configure(host, on_failure="rollback").start()
+    rollout.wait_for_halt()
+    put_primary(host, "n2")
+    host.wait_for("up to date", "first\nn2")
+
+
+@pytest.mark.parametrize("has_passed", [False, True])
+def test_a_hook_that_gains_an_implied_rollback_keeps_the_files_of_its_failing_change(rollout, has_passed):
+    host = rollout.admin
+    configure(host, rollout=False, on_failure="continue")
+    if has_passed:
+        host.put("first")
+        host.start().wait_for("up to date", "first\nnone")
+    host.put("wrong")
+    if not has_passed:
+        host.start()
+    host.wait_for("failing", "wrong\nnone")
+    host.kill()
+
+    earlier = len(host.read_journal())
+    configure(host).start()
+    rollout.wait_for_halt()
+    assert (len(host.read_journal()), host.read()) == (earlier, "wrong\nnone")
+
+    # The rollback of the next failure restores the files that were in use, and not their backups.
+    tries = host.count("begins", "wrong")
+    host.put("wronger")
+    host.wait_for_count("begins", "wrong", tries + 1)
+    assert {value for _, _, value in host.read_journal()[earlier:]} == {"wronger", "wrong"}
+    assert host.read() == "wrong\nnone"
+
+
+def test_without_turns_a_failed_command_is_tried_again_after_its_rollback(rollout):
+    host = rollout.admin
+    host.put("first")
+    configure(host, rollout=False).start().wait_for("up to date", "first\nnone")
+
+    obstacle = host.flag("fail-second")
+    host.put("second")
+    host.wait_for_count("serves", "first", 3)
+    obstacle.unlink()
+    host.wait_for("up to date", "second\nnone")
+
+
+@pytest.mark.parametrize("turns", [None, False])
+def test_a_restart_after_a_failover_does_not_repeat_a_rolled_back_change(rollout, turns):
+    host = rollout.admin
+    host.put("first")
+    configure(host, rollout=turns).start().wait_for("up to date", "first\nnone")
+    host.put("wrong")
+    host.wait_for("rolled back", "first\nnone")
+    put_primary(host, "n1")
+    host.wait_for("rolled back", "first\nn1")
+
+    host.process.terminate()
+    host.process.wait()
+    host.start().wait_for("rolled back", "first\nn1")
+    put_primary(host, "n2")
+    host.wait_for("rolled back", "first\nn2")
+    assert host.count("begins", "wrong") == 1
+
+
+def test_the_last_good_copy_of_a_file_on_a_tmpfs_stays_off_the_disk(rollout):
+    host = rollout.admin
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as folder:
+        if os.stat(folder).st_dev == os.stat(host.folder).st_dev:
+            pytest.skip("the state directory is on the tmpfs too")
+        dest = Path(folder) / "app.conf"
+        host.file.symlink_to(dest)
+
+        # In base64, this value begins with c2VjcmV0.
+        host.put("secret")
+        put_primary(host, "n1")
+        configure(host, dest).start().wait_for("up to date", "secret\nn1")
+        host.put("wrong")
+        host.wait_for("rolled back", "secret\nn1")
+
+        # A reboot empties the tmpfs.
+        host.kill()
+        dest.unlink()
+        host.start().wait_for("rolled back", "secret\nn1")
+
+    stored = b"".join(path.read_bytes() for path in host.state.rglob("*") if path.is_file())
+    assert b"secret" not in stored.replace(str(host.folder).encode(), b"") and b"c2VjcmV0" not in stored
+
+
+def test_a_host_without_a_daemon_takes_no_turns_and_says_so(programs, processes):
+    # The member takes a forwarded request for one from another host.
+    proxied = Proxied(programs, processes, "proxy_set_header X-Forwarded-For 10.0.0.9; proxy_buffering off; proxy_http_version 1.1;")
+    host = HookHost(programs, processes, "client", proxied.endpoints)
+    host.etcdctl += proxied.trust
+    host.put("first")
+    configure(host).start().wait_for("up to date", "first\nnone")
+    wait_for(lambda: "takes no turns" in host.hook("status"), "the status says so")
+
+    host.put("wrong")
+    host.wait_for("rolled back", "first\nnone")
+
+    configure(host, rollout={"at-once": 1})
+    assert "`rollout` needs" in host.hook("check", "--dir", host.hook_file.parent, status=1)

@@ -153,7 +153,7 @@ case_package() {
 # document before is removed. Prints the exit status of etcd-cloudinit.
 apply() {
   user_data "$1"
-  host_run "$1" 'systemctl stop etcd; rm -rf /var/lib/etcd/* /run/systemd/system/*.service.d /run/etcd-cloudinit
+  host_run "$1" 'systemctl stop etcd; rm -rf /var/lib/etcd/* /media/ephemeral/etcd /run/systemd/system/*.service.d /run/etcd-cloudinit
     systemctl daemon-reload; systemctl reset-failed; systemctl restart etcd-cloudinit; systemctl start etcd
     systemctl show -P ExecMainStatus etcd-cloudinit' 2>/dev/null | tail -1
 }

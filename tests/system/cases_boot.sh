@@ -101,6 +101,8 @@ scenario_boot_broken_member() {
       echo "{key: /cache, restart: cache, files: [{dest: /etc/cache.conf, copy: /cache/size}]}" >/etc/etcd/hooks.d/cache.yaml'
     within 60 host_run "$name" grep -x 0 /run/cache.loaded
   done
+  # A turn does not expire, so a host that crashed in its turn would hold up the others.
+  host_run h1 etcdctl rollout wait /cache --timeout 120s >/dev/null
 
   host_crash h3
   within 60 host_run h1 'seq 20 | xargs -n 1 etcdctl set /cache/size'

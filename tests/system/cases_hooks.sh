@@ -157,6 +157,8 @@ scenario_hooks_failures() {
     "ExecStart=/bin/sh -c 'sh /root/back.sh start && exec sleep infinity'"
   hooks_add_copy back 'restart: back'
   hooks_wait_for back 'start 1'
+  # The first file counts as good only once the unit has survived the hold of its turn.
+  within 60 hooks_has_successes back 1
   hooks_set /back/value bad
   within 60 hooks_has_status back 'rolled back .*right after its start'
   hooks_wait_for back 'start 1'
@@ -404,6 +406,9 @@ scenario_hooks_manual_balancers() {
   # `systemctl reload` succeeds although the port is in use.
   hooks_set /config/web/site.conf 'server { listen 8090; }'
   within 60 hooks_has_status pages 'rolled back .*rejected the reload'
+  # The hook would retry that file, which could fail a reload of the next hook.
+  hooks_set /config/web/site.conf 'server { listen 83; root /srv/www; }'
+  within 60 hooks_has_status pages 'up to date'
 
   hooks_add_example nginx run/balancers 1
   hooks_set /services/web/a 127.0.0.1:8090

@@ -213,7 +213,7 @@ scenario_site_bad_template() {
 scenario_site_without_turns() {
   local new=new$RANDOM
   site_remove_second_hook
-  site_edit_hook '/^rollout:/d; /^services:/d'
+  site_edit_hook 's/^rollout:.*/rollout: false/; /^services:/d'
   within 60 site_has_registrations 0
   within 60 site_has_hooks "up to date" 2
   site_greet "$new"

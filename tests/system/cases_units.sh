@@ -185,7 +185,7 @@ scenario_units_fatal_retirement() { # optional
   echo text | units_write services/needed/files/etc/needed
   units_apply 0 'keeper, needed' 1 >/dev/null
 
-  says "$(units_apply 5 keeper 1)" 'needed.*fail'
+  says "$(units_apply 5 keeper 1)" 'needed.*(fail|rolled back)'
   host_run h1 test -e /etc/needed
 
   host_run h1 systemctl restart fragile

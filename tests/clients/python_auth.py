@@ -46,6 +46,11 @@ class Base(unittest.TestCase):
         # A test grants it; an early 2.x did not ask whether it exists.
         if cls.__name__ == "EtcdUserTest":
             cls.role.write()
+        # A test reads the rights that etcd gives to guests by itself. Here an administrator has to grant them.
+        if cls.__name__ == "EtcdRoleTest":
+            guest = etcd.auth.EtcdRole(cls.client, "guest")
+            guest.acls = {"/*": "RW"}
+            guest.write()
 
     @classmethod
     def tearDownClass(cls):

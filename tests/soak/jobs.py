@@ -29,7 +29,8 @@ class Job:
         start_thread(self.record_exit)
 
     def list_arguments(self, path):
-        return ["apply", path.name, "--wait", "--undo-on-failure"]
+        # The files of a soak share their prefixes, so a file may remove keys that another one has written.
+        return ["apply", path.name, "--wait", "--undo-on-failure", "--take-over"]
 
     def record_exit(self):
         status = self.process.wait()

@@ -66,11 +66,14 @@ unpack_extension() {
   rm "$link"
 }
 
+# print_ports HOST: print the ports that are open on every interface, and then the other listeners.
+print_ports() { print_listeners "$1" | xargs -n 1 | sed -E 's/^(\*|0\.0\.0\.0)://' | sort -t : -k 2,2 -k 1,1 | xargs; }
+
 print_enabled() { host_run "$1" "systemctl list-unit-files --no-legend --state=enabled 'etcd*' | cut -d' ' -f1 | xargs"; }
 
 # h1 has etcd's etcdctl, as Flatcar does. h3 has the extension's files before systemd starts, as after a merge in the initrd.
 case_flatcar() {
-  local host version secret own
+  local host version secret
   sha256sum --quiet --check tests/data/flatcar/SHA256SUMS || fail "see tests/data/flatcar/README.md"
   version=$(dpkg-deb -f "$SYSTEM_DEB" Version | sed 's/-1$//')
   secret=$(openssl rand -hex 32)
@@ -93,12 +96,14 @@ case_flatcar() {
 
   for host in h1 h2 h3; do
     within 120 has_voters "$host" 3
-    own=$(host_address "$host")
-    is "$own:4001 $own:7001 127.0.0.1:2379 127.0.0.1:4001" print_listeners "$host"
+    is "4001 7001 127.0.0.1:2379" print_ports "$host"
     is_active "$host" etcd-reboot.path
     is "" host_run "$host" journalctl --quiet -o cat -p warning -t systemd-tmpfiles -t systemd-sysusers
     is "" host_run "$host" journalctl --quiet -o cat -p warning -u etcd-sysext
   done
+  # h1 listens at its public address too, where managed TLS keeps strangers out.
+  within 60 host_run h1 etcdctl doctor
+  is "" print_exposure h1
   is "etcd-reboot.path etcd.service" print_enabled h2
   within 60 host_run h2 etcdctl get /services/web/h2
   has_state h2 idle inactive

@@ -49,125 +49,50 @@ pub fn diagnose(
     // A member without managed TLS may have disabled it.
     if lacks_access_control {
         let text = "access control is disabled, so members with -tls managed serve no host, and the others serve everybody";
-        findings.push(finding(
-            Level::Problem,
-            CHECK,
-            text,
-            "run etcdctl auth enable",
-        ));
+        let advice = "run etcdctl auth enable";
+        findings.push(finding(Level::Problem, CHECK, text, advice));
     }
 
-    let mut report = |level, names: Vec<&str>, what: &str, advice| {
-        if !names.is_empty() {
-            findings.push(finding(
-                level,
-                CHECK,
-                format!("{what}: {}", names.join(", ")),
-                advice,
-            ));
-        }
-    };
-
     let behind = members.iter().filter(|(_, cas)| *cas != all);
-    report(
+    findings.extend(report_names(
         Level::Warning,
-        behind.map(|(name, _)| *name).collect(),
+        behind.map(|(name, _)| *name),
         "members that lack a secret of the others, or -tls managed",
         "give all members the same secrets, and restart or reload them",
-    );
+    ));
 
-    let (list, roles) = match enrolments {
-        Ok(Some(lists)) => lists,
+    match enrolments {
+        Ok(Some((list, roles))) => check_enrolments(list, &roles, &all, &mut findings),
         // As on a worker.
         Ok(None) => {
-            let text = "all members have every CA; only root can check the enrolled hosts";
             if findings.is_empty() {
+                let text = "all members have every CA; only root can check the enrolled hosts";
                 findings.push(finding(Level::Ok, CHECK, text, ""));
             }
             findings.extend(check_counted_expiries(answers));
-            return findings;
         }
         Err(error) => {
-            let text = error.to_string();
-            findings.push(finding(
-                Level::Warning,
-                CHECK,
-                text,
-                "run doctor as root on a member",
-            ));
-            return findings;
+            let advice = "run doctor as root on a member";
+            findings.push(finding(Level::Warning, CHECK, error.to_string(), advice));
         }
-    };
+    }
+    findings
+}
 
+/// Adds the findings about the enrolled hosts to those about the members, whose CAs are `all`.
+fn check_enrolments(
+    list: HostList,
+    roles: &[String],
+    all: &BTreeSet<&str>,
+    findings: &mut Vec<Finding>,
+) {
     let mut hosts = list.hosts;
     hosts.retain(|host| !host.revoked);
     let expiries = Vec::from_iter(hosts.iter().filter_map(check_expiry));
     hosts.retain(|host| !host.expired);
 
-    let (mut locked_out, mut behind) = (Vec::new(), Vec::new());
-    for host in &hosts {
-        match host
-            .cas
-            .iter()
-            .filter(|ca| all.contains(ca.as_str()))
-            .count()
-        {
-            count if count == 0 || host.lacks_ca => locked_out.push(host.name.as_str()),
-            count if count < all.len() => behind.push(host.name.as_str()),
-            _ => {}
-        }
-    }
-    report(
-        Level::Warning,
-        behind,
-        "hosts that lack the new CA",
-        "before you drop the old secret, start these workers, and repeat etcdctl host add for other clients",
-    );
-
-    let undelivered = hosts.iter().filter(|host| {
-        all.len() > 1
-            && host
-                .undelivered_cas
-                .iter()
-                .any(|ca| all.contains(ca.as_str()))
-    });
-    report(
-        Level::Warning,
-        undelivered.map(|host| host.name.as_str()).collect(),
-        "clients that have not connected with their renewed files",
-        "before you put the new secret first, give each its new etcd.ca and etcd.cert, and let it connect",
-    );
-
-    let trusting = hosts.iter().filter(|host| {
-        let has_dropped_ca = host.cas.iter().any(|ca| list.dropped_cas.contains(ca));
-        has_dropped_ca && !locked_out.contains(&host.name.as_str())
-    });
-    report(
-        Level::Warning,
-        trusting.map(|host| host.name.as_str()).collect(),
-        "hosts that still trust a dropped secret",
-        "start these workers; for other clients, repeat etcdctl host add and give them the new etcd.ca",
-    );
-
-    report(
-        Level::Problem,
-        locked_out,
-        "hosts that are locked out, since they have no current CA",
-        "give workers a new token, and repeat etcdctl host add for other clients; or run etcdctl host forget",
-    );
-
-    let missing = hosts.iter().map(|host| &host.role);
-    let missing = missing.filter(|role| *role != ROOT && !roles.contains(role));
-    for role in missing.collect::<BTreeSet<_>>() {
-        let hosts = hosts.iter().filter(|host| host.role == *role);
-        report(
-            Level::Problem,
-            hosts.map(|host| host.name.as_str()).collect(),
-            &format!("hosts without rights, since their role {role} does not exist"),
-            "run etcdctl role add and role grant, or etcdctl host forget",
-        );
-    }
-
+    findings.extend(check_host_cas(&hosts, all, &list.dropped_cas));
+    findings.extend(check_roles(&hosts, roles));
     if findings.is_empty() {
         let text = format!(
             "all members and enrolled hosts ({}) have every CA ({})",
@@ -176,9 +101,89 @@ pub fn diagnose(
         );
         findings.push(finding(Level::Ok, CHECK, text, ""));
     }
+
     findings.extend(expiries);
     findings.extend(check_tokens(&hosts, &list.tokens));
+}
+
+/// Finds the hosts that lack one of the members' CAs, or still trust a dropped CA.
+fn check_host_cas(hosts: &[ListedHost], all: &BTreeSet<&str>, dropped: &[String]) -> Vec<Finding> {
+    let count_current = |cas: &[String]| cas.iter().filter(|ca| all.contains(ca.as_str())).count();
+    let (locked_out, admitted): (Vec<&ListedHost>, Vec<&ListedHost>) = hosts
+        .iter()
+        .partition(|host| host.lacks_ca || count_current(&host.cas) == 0);
+
+    let behind = admitted
+        .iter()
+        .filter(|host| count_current(&host.cas) < all.len());
+    let undelivered = hosts
+        .iter()
+        .filter(|host| all.len() > 1 && count_current(&host.undelivered_cas) > 0);
+    let trusting = admitted
+        .iter()
+        .filter(|host| host.cas.iter().any(|ca| dropped.contains(ca)));
+
+    let findings = [
+        report_names(
+            Level::Warning,
+            behind.map(|host| host.name.as_str()),
+            "hosts that lack the new CA",
+            "before you drop the old secret, start these workers, and repeat etcdctl host add for other clients",
+        ),
+        report_names(
+            Level::Warning,
+            undelivered.map(|host| host.name.as_str()),
+            "clients that have not connected with their renewed files",
+            "before you put the new secret first, give each its new etcd.ca and etcd.cert, and let it connect",
+        ),
+        report_names(
+            Level::Warning,
+            trusting.map(|host| host.name.as_str()),
+            "hosts that still trust a dropped secret",
+            "start these workers; for other clients, repeat etcdctl host add and give them the new etcd.ca",
+        ),
+        report_names(
+            Level::Problem,
+            locked_out.iter().map(|host| host.name.as_str()),
+            "hosts that are locked out, since they have no current CA",
+            "give workers a new token, and repeat etcdctl host add for other clients; or run etcdctl host forget",
+        ),
+    ];
+    findings.into_iter().flatten().collect()
+}
+
+/// Finds the hosts whose role does not exist.
+fn check_roles(hosts: &[ListedHost], roles: &[String]) -> Vec<Finding> {
+    let named = hosts.iter().map(|host| &host.role);
+    let missing = BTreeSet::from_iter(named.filter(|role| *role != ROOT && !roles.contains(role)));
+
+    let mut findings = Vec::new();
+    for role in missing {
+        let holders = hosts.iter().filter(|host| host.role == *role);
+        findings.extend(report_names(
+            Level::Problem,
+            holders.map(|host| host.name.as_str()),
+            &format!("hosts without rights, since their role {role} does not exist"),
+            "run etcdctl role add and role grant, or etcdctl host forget",
+        ));
+    }
     findings
+}
+
+/// Creates a finding that lists `names` after `what`, unless there are no names.
+fn report_names<'n>(
+    level: Level,
+    names: impl Iterator<Item = &'n str>,
+    what: &str,
+    advice: &str,
+) -> Option<Finding> {
+    let names = Vec::from_iter(names);
+    if names.is_empty() {
+        return None;
+    }
+
+    let text = format!("{what}: {}", names.join(", "));
+    Some(finding(level, CHECK, text, advice))
 }
 
 /// Warns of the workers that have shown no valid join token since the secret was replaced.
@@ -196,21 +201,15 @@ fn check_tokens(hosts: &[ListedHost], tokens: &[ListedToken]) -> Option<Finding>
         has_superseded && !shown.iter().any(|state| matches!(state, TokenState::Valid))
     };
 
-    let names = Vec::from_iter(
+    report_names(
+        Level::Warning,
         hosts
             .iter()
             .filter(is_outdated)
             .map(|host| host.name.as_str()),
-    );
-    if names.is_empty() {
-        return None;
-    }
-    let text = format!(
-        "workers whose join token is superseded, since its secret was dropped: {}",
-        names.join(", ")
-    );
-    let advice = "their keys stay valid, but a reinstalled host cannot enrol with that token: give them new user-data, or a new token";
-    Some(finding(Level::Warning, CHECK, text, advice))
+        "workers whose join token is superseded, since its secret was dropped",
+        "their keys stay valid, but a reinstalled host cannot enrol with that token: give them new user-data, or a new token",
+    )
 }
 
 /// Rates the expiry of a client like that of any other certificate.

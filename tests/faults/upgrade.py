@@ -5,11 +5,11 @@ import time
 
 from cluster import TIMEOUT, wait_for
 
-CLUSTER_VERSION = 9
+PREVIOUS_VERSION, LATEST_VERSION = 9, 10
 
 
 def rolling_upgrade(run):
-    """Members are upgraded one at a time, and can go back, because both releases have the same cluster version."""
+    """Members are upgraded one at a time, and can go back, until the cluster version is raised."""
     first, second, third = run.cluster.members
     for member in first, second, third:
         switch(run, member, run.programs)
@@ -20,9 +20,16 @@ def rolling_upgrade(run):
     reinstall(run, second, run.first)
     switch(run, second, run.programs)
 
-    shown = f" {CLUSTER_VERSION}/{CLUSTER_VERSION}"
-    wait_for(lambda: etcdctl(run, "status").stdout.count(shown) == 3, f"all members have version {CLUSTER_VERSION}")
+    wait_for_version(run, PREVIOUS_VERSION)
+    assert etcdctl(run, "cluster-version", "raise").stdout == f"{LATEST_VERSION}\n"
+    wait_for_version(run, LATEST_VERSION)
+    settle(run)
     assert "1 added" in etcdctl(run, "set", "/upgraded", "yes", "-m", "after the upgrade").stdout
+
+
+def wait_for_version(run, version):
+    shown = f" {version}/{LATEST_VERSION}"
+    wait_for(lambda: etcdctl(run, "status").stdout.count(shown) == 3, f"all members have version {version}")
 
 
 def switch(run, member, programs):

@@ -1,5 +1,8 @@
 """A change with --undo-on-failure, beside many writes of other keys. Needs root."""
 
+import json
+from pathlib import Path
+
 import pytest
 from fixture.fleet import request
 from fixture.keys_file import PREFIX
@@ -10,6 +13,9 @@ KEY, OTHER = f"{PREFIX}/value", f"{BALANCER}/value"
 
 # More than the number of applies whose outcome the cluster keeps.
 BURST = 275
+
+# A cluster that is restored from it has version 9.
+OLD_BACKUP = Path(__file__).parents[1] / "data/cluster-version-4/empty.snap"
 
 
 def start_bad_write(ci, host):
@@ -49,8 +55,8 @@ def test_applies_of_another_hook_cancel_no_undo(programs, processes, is_held):
     assert host.read() == ci.get() == "first"
 
 
-def test_a_change_that_the_history_has_dropped_still_gets_its_verdict(programs, processes):
-    ci = Pipeline(programs, processes)
+def fail_during_large_writes(ci):
+    """Let a guarded write fail after other writes have filled the history. Return the job's output."""
     host = ci.add_host("w1")
     job, gate = start_bad_write(ci, host)
 
@@ -59,6 +65,26 @@ def test_a_change_that_the_history_has_dropped_still_gets_its_verdict(programs, 
         run(*ci.etcdctl, "set", OTHER, stdin=letter * 5_000_000)
     gate.unlink()
 
-    assert job.wait(2 * TIMEOUT) == 5, processes.read_log("job")
-    assert "later changes have displaced it from the history" in processes.read_log("job")
+    assert job.wait(2 * TIMEOUT) == 5, ci.fleet.processes.read_log("job")
     assert host.read() == "first"
+    return ci.fleet.processes.read_log("job")
+
+
+@pytest.mark.parametrize("backup", [None, OLD_BACKUP], ids=["new", "raised"])
+def test_writes_that_fill_the_history_cancel_no_undo(programs, processes, backup):
+    ci = Pipeline(programs, processes, backup=backup)
+    if backup:
+        assert ci.member.ctl("cluster-version", "raise") == "10\n"
+
+    assert "was undone" in fail_during_large_writes(ci)
+    assert ci.get() == "first"
+
+    undo, change = json.loads(ci.member.ctl("-o", "json", "history", KEY))["changes"][:2]
+    assert undo["undoes"] == change["id"]
+
+
+def test_at_cluster_version_9_a_dropped_change_still_gets_its_verdict(programs, processes):
+    ci = Pipeline(programs, processes, backup=OLD_BACKUP)
+    assert ci.member.ctl("cluster-version") == "9\n"
+
+    assert "later changes have displaced it from the history" in fail_during_large_writes(ci)

@@ -14,7 +14,7 @@
 //! - `audit`: the history of who changed what, and the atomic multi-key writes of `etcdctl apply`
 //!   and `undo`.
 //! - `fleet_records`: the rollouts and drains.
-//! - `migrate`: everything that differs below cluster version 9, for the replay of stored data.
+//! - `migrate`: everything that differs at older cluster versions.
 //! - `recovery`: advancing the index and the revision after a restore.
 //! - `expired`: the keys whose TTL has run out since a backup.
 //! - `codec`: the encoding of commands.

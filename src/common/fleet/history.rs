@@ -279,7 +279,7 @@ pub struct HistoryPage {
     /// Whether older records also match the query.
     pub more: bool,
     /// Whether a change that is newer than the listed ones may have written the queried key. Its
-    /// record had too many keys to list them all.
+    /// record had too many keys to list them all, or has been evicted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub may_omit_newer: bool,
     /// The prefixes whose changes the history records. A prefix is listed if the caller may read

@@ -15,6 +15,7 @@ use oxetcd_fleet::site_names::FORCED_LINE;
 
 use super::codec::decode_record;
 use super::keys::to_path;
+use super::log::RETAINED;
 use super::record::{AuditRecord, RecordClass, has_values};
 use crate::encoding::hash;
 use crate::migrate::Rule;
@@ -161,10 +162,9 @@ impl Store {
     }
 
     fn key_queue(&self) -> impl Iterator<Item = &(u64, Bytes)> {
-        self.audit.queues[RecordClass::Keys as usize]
-            .records
-            .iter()
-            .rev()
+        let retained = &self.audit.queues[RETAINED].records;
+        let window = &self.audit.queues[RecordClass::Keys as usize].records;
+        window.iter().rev().chain(retained.iter().rev())
     }
 
     /// Plans the undo of change `id`. Returns the undo's audit record, and the principal whose permissions the undo uses.

@@ -24,7 +24,9 @@ impl AuditLog {
 
     fn hash_records(&self) -> Option<u64> {
         self.is_used().then(|| {
-            let [keys, administration, routine] = self.queues.each_ref().map(|queue| queue.hash);
+            let [window, administration, routine, retained] =
+                self.queues.each_ref().map(|queue| queue.hash);
+            let keys = window.wrapping_add(retained);
             let head = hash::bytes(&encode_head(self));
             let records = hash::numbers([head, keys, administration, routine]);
 
@@ -169,6 +171,12 @@ impl AuditLog {
                 }
             }
         }
+        if reader.left() > 0 {
+            self.last_retained = reader.number()?;
+            if !(1..=last_id).contains(&self.last_retained) {
+                return Err(Malformed("the last retained change is invalid"));
+            }
+        }
         fields.end()
     }
 }
@@ -218,7 +226,10 @@ fn encode_head(log: &AuditLog) -> Bytes {
         .any(|keyspace| keyspace.single_keys().len() > 0);
 
     // Each optional field needs all those before it.
-    if has_secrets || !sites.is_empty() || has_single_keys {
+    let has_retained = log.last_retained > 0;
+    let writes_single_keys = has_single_keys || has_retained;
+    let writes_sites = !sites.is_empty() || writes_single_keys;
+    if has_secrets || writes_sites {
         for known in &log.head.prefixes {
             put_length(out, known.secret.iter().len());
             for prefix in known.secret.iter() {
@@ -227,20 +238,24 @@ fn encode_head(log: &AuditLog) -> Bytes {
         }
     }
 
-    if !sites.is_empty() || has_single_keys {
+    if writes_sites {
         put_length(out, sites.len());
         for site in sites {
             put_bytes(out, site.as_bytes());
         }
     }
 
-    if has_single_keys {
+    if writes_single_keys {
         for keyspace in tracked {
             put_length(out, keyspace.single_keys().len());
             for key in keyspace.single_keys() {
                 put_bytes(out, key);
             }
         }
+    }
+
+    if has_retained {
+        put_number(out, log.last_retained);
     }
     encoded.into()
 }

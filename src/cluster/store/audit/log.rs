@@ -1,5 +1,4 @@
-//! Stores the audit log: its records, and the key prefixes whose changes it records. Old records
-//! are evicted to bound the log's size.
+//! Stores the audit log: its records, and the key prefixes whose changes it records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,8 +20,8 @@ use crate::encoding::hash;
 use crate::migrate::{Feature, Rule};
 use crate::{CommandId, Store};
 
-/// Maximum number of records kept per [`RecordClass`].
-pub(super) const RECORDS_MAX: usize = 10_000;
+/// The position in [`AuditLog::queues`] of the changes of keys that have outlasted their window.
+pub(super) const RETAINED: usize = RecordClass::ALL.len();
 
 /// The maximum number of prefixes that the audit log tracks in each keyspace.
 ///
@@ -34,12 +33,12 @@ pub(super) const PREFIXES_MAX: usize = 4096;
 /// that a retry is not executed again.
 const RESULTS_MAX: usize = 4096;
 
-/// The audit records of one `RecordClass`, ordered by ID. They are stored encoded, so that the
+/// Audit records of one `RecordClass`, ordered by ID. They are stored encoded, so that the
 /// log's size limit also bounds their memory use.
 #[derive(Clone, Default)]
 pub(super) struct RecordQueue {
     pub(super) records: Vector<(u64, Bytes)>,
-    bytes: usize,
+    pub(super) bytes: usize,
     pub(super) hash: u64,
 }
 
@@ -80,13 +79,40 @@ pub(super) struct AuditHead {
 pub(crate) struct AuditLog {
     pub(super) last_id: u64,
     pub(super) head: Arc<AuditHead>,
-    /// The audit records, with one queue per [`RecordClass`]. Each queue has its own retention
-    /// limits.
-    pub(super) queues: Arc<[RecordQueue; 3]>,
+    /// The audit records: the window of each [`RecordClass`], and then the retained changes. Each
+    /// queue has its own limits.
+    pub(super) queues: Arc<[RecordQueue; 4]>,
+    /// The ID of the newest change that was ever retained, or 0. All changes of keys in the window
+    /// have higher IDs.
+    pub(super) last_retained: u64,
     /// The keys whose values were written by an authenticated caller. There is one set per
     /// keyspace, at index `api as usize`.
     pub(super) proofs: [Proofs; 2],
     pub(super) uploads: Uploads,
+}
+
+impl RecordQueue {
+    pub(super) fn pop(&mut self) -> Option<(u64, Bytes)> {
+        let (id, oldest) = self.records.pop_front()?;
+        self.subtract(&oldest);
+        Some((id, oldest))
+    }
+
+    /// Removes the records whose ID does not satisfy `is_kept`.
+    pub(super) fn retain(&mut self, is_kept: impl Fn(u64) -> bool) {
+        for (id, encoded) in std::mem::take(&mut self.records) {
+            if is_kept(id) {
+                self.records.push_back((id, encoded));
+            } else {
+                self.subtract(&encoded);
+            }
+        }
+    }
+
+    fn subtract(&mut self, encoded: &[u8]) {
+        self.bytes -= encoded.len();
+        self.hash = self.hash.wrapping_sub(hash::bytes(encoded));
+    }
 }
 
 impl AuditLog {
@@ -115,23 +141,19 @@ impl AuditLog {
         self.last_id > 0
     }
 
-    /// Appends an encoded record to the queue of `class`.
+    /// Appends an encoded record to the window of `class`, or to the retained changes if its ID
+    /// belongs there.
     pub(super) fn push(&mut self, class: RecordClass, id: u64, encoded: Bytes) {
-        let queue = &mut Arc::make_mut(&mut self.queues)[class as usize];
+        let position = if class == RecordClass::Keys && id <= self.last_retained {
+            RETAINED
+        } else {
+            class as usize
+        };
+
+        let queue = &mut Arc::make_mut(&mut self.queues)[position];
         queue.bytes += encoded.len();
         queue.hash = queue.hash.wrapping_add(hash::bytes(&encoded));
         queue.records.push_back((id, encoded));
-    }
-
-    /// Evicts the oldest records of `class` until it is within its count limit and `bytes_max`.
-    fn evict(&mut self, class: RecordClass, bytes_max: usize) {
-        let queue = &mut Arc::make_mut(&mut self.queues)[class as usize];
-        while (queue.records.len() > RECORDS_MAX || queue.bytes > bytes_max)
-            && let Some((_, oldest)) = queue.records.pop_front()
-        {
-            queue.bytes -= oldest.len();
-            queue.hash = queue.hash.wrapping_sub(hash::bytes(&oldest));
-        }
     }
 
     /// Returns the encoded records whose ID is higher than `after`, oldest first.
@@ -160,8 +182,10 @@ impl AuditLog {
         known.remove_owners(prefix);
 
         let class = RecordClass::Keys;
-        let queue = std::mem::take(&mut Arc::make_mut(&mut self.queues)[class as usize]);
-        for (id, mut encoded) in queue.records {
+        let queues = Arc::make_mut(&mut self.queues);
+        let retained = std::mem::take(&mut queues[RETAINED]);
+        let window = std::mem::take(&mut queues[class as usize]);
+        for (id, mut encoded) in retained.records.into_iter().chain(window.records) {
             let is_affected = |diff: &KeyDiff| is_at_or_below(&diff.key, prefix);
             if let Ok(mut record) = codec::decode_record(&encoded)
                 && record.api == api
@@ -257,9 +281,8 @@ impl Store {
         }
 
         let encoded = codec::encode_record(&record);
-        let bytes_max = record.class.bytes_max(self.record_bytes_max());
         self.audit.push(record.class, record.id, encoded);
-        self.audit.evict(record.class, bytes_max);
+        self.evict_records(record.class);
         record.id
     }
 

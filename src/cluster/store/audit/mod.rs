@@ -2,7 +2,8 @@
 //! work on both keyspaces from cluster version 5 on. All members must compute the same audit log,
 //! so changing a rule or a limit here needs a new cluster version.
 //!
-//! - `record`, `log`: the audit records and their limits.
+//! - `record`, `log`: the audit records, and their storage.
+//! - `retention`: evicting old records, except those that rollouts need.
 //! - `prefixes`: sets of key prefixes.
 //! - `tracked`: the prefixes and the single keys whose changes are recorded.
 //! - `keys`: a common interface to both keyspaces.
@@ -38,6 +39,7 @@ mod preview;
 mod proofs;
 mod query;
 mod record;
+mod retention;
 mod secrets;
 mod single_key;
 mod site_reads;

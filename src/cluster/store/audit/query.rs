@@ -79,7 +79,7 @@ impl Store {
 
         // A record's keys are sorted, so a truncated record lacks only keys after its last one.
         let newest = changes.first().map_or(0, |change| change.id);
-        let may_omit_newer = key.is_some()
+        let may_be_truncated = key.is_some()
             && query.limit != Some(0)
             && self.list_key_records(newest).any(|record| {
                 let api = record.api as usize;
@@ -92,6 +92,12 @@ impl Store {
                     .is_some_and(|(last, key)| *last.key < *format!("{key}/").as_bytes());
                 record.is_truncated && is_selected && ends_early
             });
+
+        // Changes that followed a retained one may have been evicted.
+        let precedes_gap = changes.first().is_some_and(|change| {
+            change.id <= self.audit.last_retained && query.max_index != Some(change.index)
+        });
+        let may_omit_newer = may_be_truncated || key.is_some() && precedes_gap;
 
         let mut tracked = Vec::new();
         let mut tracked_keys = Vec::new();

@@ -3,6 +3,7 @@
 mod changes;
 mod entries;
 mod proofs;
+mod retention;
 mod secrets;
 mod single_key;
 mod sites;
@@ -23,8 +24,8 @@ use oxetcd_fleet::history::{
     UndoRequest, WantedKeys,
 };
 
-use super::log::RECORDS_MAX;
 use super::record::RECORD_BYTES_MAX;
+use super::retention::RECORDS_MAX;
 use super::{HistoryCommand, HistoryOperation};
 use crate::mvcc::{self, Op, Operation};
 use crate::{

@@ -1,5 +1,5 @@
-//! The stored data of cluster versions below 9, which a member replays and raises before it serves clients. A replay must
-//! give exactly the results that the old release gave, so nothing here may change.
+//! The differences of older cluster versions. A member serves at version 9 too, and replays and raises the data of lower
+//! ones first. It must get exactly the results that the old release got, so nothing about an old version may change.
 //!
 //! - `features`: the table of the commands that each version refuses. `access` has those about users and roles.
 //! - `rules`: the table of the rules that change the result of an accepted command.

@@ -38,6 +38,8 @@ pub(crate) enum Rule {
     ClientsCompactAfterLeader,
     /// An automatic undo has the time of the leader's decision, and not that of the store's clock.
     UndoHasLeadersTime,
+    /// The audit log retains the evicted changes that rollouts still need.
+    NeededChangesAreRetained,
 }
 
 impl Rule {
@@ -55,12 +57,13 @@ impl Rule {
             Self::WritesLeaveProofs | Self::RecordsKeepSince => ClusterVersion::V6,
             Self::EarlyRecoveriesSkipIds => ClusterVersion::V7,
             Self::ClientsCompactAfterLeader | Self::UndoHasLeadersTime => ClusterVersion::V9,
+            Self::NeededChangesAreRetained => ClusterVersion::V10,
         }
     }
 }
 
 impl Store {
-    /// Returns whether the store's cluster version follows `rule`. It always does once the member serves.
+    /// Returns whether the store's cluster version follows `rule`.
     pub(crate) fn follows(&self, rule: Rule) -> bool {
         self.version >= rule.since()
     }

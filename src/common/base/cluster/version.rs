@@ -41,11 +41,14 @@ impl ClusterVersion {
     /// client's compaction after an automatic one.
     pub const V9: Self = Self(9);
 
+    /// The history retains the changes that rollouts still need, however many writes follow them.
+    pub const V10: Self = Self(10);
+
     /// The lowest version at which a member serves. Data of a lower version is migrated to it at the start.
     pub const OLDEST_SERVED: Self = Self::V9;
 
     /// The highest version that this program supports.
-    pub const LATEST: Self = Self::V9;
+    pub const LATEST: Self = Self::V10;
 
     /// Returns the version with this number, if this program supports it.
     pub fn supported(number: u64) -> Option<Self> {

@@ -4,7 +4,6 @@
 //! The record is thread-local, for the same reason as that of `trace`.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
@@ -12,13 +11,16 @@ thread_local! {
     static USAGE: RefCell<KeyUsage> = RefCell::default();
 }
 
-/// The normalized keys that one template has used.
+/// The normalized keys that one template has used. Each list is sorted, and has no duplicates.
+///
+/// The lists are no sets, because most templates read keys in order, and a tree of 10,000 keys takes
+/// milliseconds to build, both in the rendering process and in its parent.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct KeyUsage {
     /// The keys whose values it has read.
-    pub values: BTreeSet<String>,
+    pub values: Vec<String>,
     /// The keys and directories that it has looked up or listed.
-    pub paths: BTreeSet<String>,
+    pub paths: Vec<String>,
 }
 
 impl KeyUsage {
@@ -29,14 +31,49 @@ impl KeyUsage {
 }
 
 pub(crate) fn note_value(key: &str) {
-    USAGE.with_borrow_mut(|usage| usage.values.insert(key.to_owned()));
+    USAGE.with_borrow_mut(|usage| add(&mut usage.values, key));
 }
 
 pub(crate) fn note_path(key: &str) {
-    USAGE.with_borrow_mut(|usage| usage.paths.insert(key.to_owned()));
+    USAGE.with_borrow_mut(|usage| add(&mut usage.paths, key));
 }
 
 /// Returns the record of this thread, and resets it.
 pub(crate) fn take() -> KeyUsage {
-    USAGE.take()
+    let mut usage = USAGE.take();
+    normalize(&mut usage.values);
+    normalize(&mut usage.paths);
+    usage
+}
+
+fn add(keys: &mut Vec<String>, key: &str) {
+    // Drop the duplicates before the list grows, because a loop may read one key a million times.
+    if keys.len() == keys.capacity() {
+        normalize(keys);
+        keys.reserve(keys.len());
+    }
+    keys.push(key.to_owned());
+}
+
+fn normalize(keys: &mut Vec<String>) {
+    keys.sort();
+    keys.dedup();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repeated_reads_take_no_memory_and_the_result_is_sorted() {
+        for _ in 0..1000 {
+            for key in ["/c", "/a", "/b"] {
+                note_value(key);
+            }
+        }
+
+        let values = take().values;
+        assert_eq!(values, ["/a", "/b", "/c"]);
+        assert!(values.capacity() < 20, "{}", values.capacity());
+    }
 }

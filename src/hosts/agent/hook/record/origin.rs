@@ -4,9 +4,9 @@
 //! The record is the file `NAME.origin`, beside the state file. It is written before the hook
 //! changes any file, so it exists even if the hook's command then fails.
 
-use std::collections::{BTreeSet, HashSet};
-use std::io;
+use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +18,7 @@ use oxetcd_hookfile::schema::path_item::PathKind;
 use oxetcd_hookfile::schema::template::TemplateText;
 use oxetcd_hookfile::wanted::Rendered;
 use oxetcd_template::usage::KeyUsage;
-use oxetcd_template::watched::tree::{Tree, clean, is_within};
+use oxetcd_template::watched::tree::{Tree, clean, is_within, list_enclosing};
 
 use super::drift::is_left_alone;
 use super::migrate;
@@ -37,19 +37,29 @@ const KEYS_MAX: usize = 1000;
 /// The lowest index that a store can have after a restore or a recovery.
 pub(crate) const RESTORED_INDEX_MIN: u64 = 1_000_000_000;
 
-/// The cluster and the keys from which a hook last rendered its files.
+/// The cluster and the keys from which a hook last rendered its files. A writer borrows each `Key`.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Origin {
+pub(crate) struct Origin<Key = String> {
     #[serde(deserialize_with = "saved_file::check_format::<_, FORMAT>")]
     format: u32,
     cluster: Option<String>,
     is_oxetcd: bool,
     /// A sample of all watched keys. Empty for a hook without files, which no expiring key holds.
-    keys: Vec<String>,
+    keys: Vec<Key>,
     /// Every permanent key that the hook has used.
-    permanent: Vec<String>,
+    permanent: Vec<Key>,
     /// The ID of the cluster that has been found to lack the keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    held_in: Option<String>,
+}
+
+/// The fields of an [`Origin`] that tell whether its cluster was replaced. They load without the keys.
+#[derive(Deserialize)]
+struct OriginCluster {
+    #[serde(rename = "format")]
+    #[serde(deserialize_with = "saved_file::check_format::<_, FORMAT>")]
+    _format: u32,
+    cluster: Option<String>,
     held_in: Option<String>,
 }
 
@@ -69,11 +79,11 @@ impl Origin {
             for part in tree.parts() {
                 let all = part.list_keys();
                 let step = all.len().div_ceil(KEYS_MAX).max(1);
-                keys.extend(all.into_iter().step_by(step).map(String::from));
+                keys.extend(all.into_iter().step_by(step));
             }
         }
 
-        let origin = Self {
+        let origin = Origin::<&str> {
             format: FORMAT,
             cluster: tree.cluster.clone(),
             is_oxetcd: tree.is_oxetcd,
@@ -81,8 +91,11 @@ impl Origin {
             permanent: list_used_permanent_keys(plan, tree, usages),
             held_in: None,
         };
-        if Self::load(plan).as_ref() != Some(&origin) {
-            saved_file::write(&to_path(plan), &origin)?;
+
+        // Compare the texts, because parsing all keys would delay each change.
+        let path = to_path(plan);
+        if fs::read(&path).ok() != Some(serde_json::to_vec(&origin)?) {
+            saved_file::write(&path, &origin)?;
         }
         Ok(())
     }
@@ -115,16 +128,23 @@ impl Origin {
     }
 }
 
+impl OriginCluster {
+    /// Returns whether `tree` is certainly from this cluster, so that no key can hold the hook.
+    fn is_current(&self, record: &RenderRecord, tree: &Tree) -> bool {
+        self.cluster == tree.cluster && self.held_in.is_none() && !is_rewound(record, tree)
+    }
+}
+
 /// Lists the permanent keys that the hook's files are made from.
-fn list_used_permanent_keys(
+fn list_used_permanent_keys<'t>(
     plan: &StatePlan,
-    tree: &Tree,
+    tree: &'t Tree,
     usages: Option<&[KeyUsage]>,
-) -> Vec<String> {
+) -> Vec<&'t str> {
     let permanent = tree.list_permanent_keys();
     // A command without files reads the keys itself, so it may use any of them.
     let Some(usages) = usages.filter(|_| plan.has_templates()) else {
-        return permanent.map(String::from).collect();
+        return permanent.collect();
     };
 
     let sources = plan.files.iter().filter_map(|file| match &file.source {
@@ -133,16 +153,24 @@ fn list_used_permanent_keys(
         FileSource::Template(_) | FileSource::Other(_) => None,
     });
     let sources = Vec::from_iter(sources);
-    let read = usages
-        .iter()
-        .flat_map(|usage| usage.values.iter().chain(&usage.paths));
-    let used: HashSet<&str> = read.chain(&sources).map(String::as_str).collect();
+    let paths = to_sorted(usages.iter().flat_map(|usage| &usage.paths).chain(&sources));
+    let values = to_sorted(usages.iter().flat_map(|usage| &usage.values));
 
-    let is_used = |key: &&str| {
-        let mut directories = key.match_indices('/').map(|(end, _)| &key[..end.max(1)]);
-        used.contains(key) || directories.any(|directory| used.contains(directory))
-    };
-    permanent.filter(is_used).map(String::from).collect()
+    // Search the paths first, because a few of them usually cover all keys.
+    permanent
+        .filter(|key| is_covered(key, &paths) || is_covered(key, &values))
+        .collect()
+}
+
+fn to_sorted<'k>(keys: impl Iterator<Item = &'k String>) -> Vec<&'k str> {
+    let mut keys = Vec::from_iter(keys.map(String::as_str));
+    keys.sort();
+    keys
+}
+
+/// Returns whether `sorted` has `key`, or a directory above it.
+fn is_covered(key: &str, sorted: &[&str]) -> bool {
+    list_enclosing(key).any(|path| sorted.binary_search(&path).is_ok())
 }
 
 /// Returns why the hook must pause instead of applying the keys in `tree`, or `None` if it can
@@ -159,6 +187,11 @@ pub(crate) fn find_hold(
     let record: RenderRecord = saved_file::peek(&plan.state)?;
     let has_acted = record.index > 0 || record.is_command_pending;
     if !has_acted || record.key != plan.subject.label() {
+        return None;
+    }
+
+    let known: Option<OriginCluster> = saved_file::peek(&to_path(plan));
+    if known.is_some_and(|known| known.is_current(&record, tree)) {
         return None;
     }
 
@@ -222,12 +255,9 @@ fn compare(origin: Option<&Origin>, record: &RenderRecord, tree: &Tree) -> Optio
         .as_deref()
         .zip(cluster)
         .is_some_and(|(known, found)| known != found);
-    // Detect a reinstalled cluster by its index having gone backwards. Its id can be unchanged,
-    // because etcd derives the id from the list of members.
-    let is_rewound = record.cluster == tree.cluster && tree.index < record.index;
     let held_in = origin.and_then(|origin| origin.held_in.as_deref());
     let was_held = held_in == Some(cluster.unwrap_or_default());
-    if !is_another && !is_rewound && !was_held {
+    if !is_another && !is_rewound(record, tree) && !was_held {
         return None;
     }
 
@@ -278,6 +308,12 @@ fn compare(origin: Option<&Origin>, record: &RenderRecord, tree: &Tree) -> Optio
         example: Some(excerpt(first)),
         ..hold
     })
+}
+
+/// Detects a reinstalled cluster by its index having gone backwards. Its id can be unchanged, because
+/// etcd derives the id from the list of members.
+fn is_rewound(record: &RenderRecord, tree: &Tree) -> bool {
+    record.cluster == tree.cluster && tree.index < record.index
 }
 
 fn list_within<'k>(keys: &'k [String], root: &str) -> impl Iterator<Item = &'k str> + Clone {
@@ -360,7 +396,14 @@ mod tests {
                 };
                 let mut tree = Tree::new("/app", index, Some(root));
                 (tree.cluster, tree.is_oxetcd) = (Some(cluster.to_owned()), true);
-                compare(origin.as_ref(), &record, &tree).is_none()
+                let hold = compare(origin.as_ref(), &record, &tree);
+
+                // The test without the keys must never overlook a hold.
+                let text = serde_json::to_string(origin).expect("JSON");
+                let known: Option<OriginCluster> = serde_json::from_str(&text).expect("an origin");
+                let is_current = known.is_some_and(|known| known.is_current(&record, &tree));
+                assert!(hold.is_none() || !is_current);
+                hold.is_none()
             };
             assert_eq!(
                 (0..=2).find(goes_on),

@@ -607,6 +607,12 @@ pub fn is_within(key: &str, directory: &str) -> bool {
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
+/// Lists the paths that a normalized key [is within](is_within): `/`, `/a` and `/a/b` for `/a/b`.
+pub fn list_enclosing(key: &str) -> impl Iterator<Item = &str> {
+    let directories = key.match_indices('/').map(|(end, _)| &key[..end.max(1)]);
+    directories.chain([key])
+}
+
 /// Returns the number of path components of a normalized key: 0 for `/`, and 2 for `/a/b`.
 fn depth(key: &str) -> usize {
     if key == "/" {

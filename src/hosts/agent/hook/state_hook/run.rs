@@ -564,6 +564,13 @@ impl Run {
             }
         }
 
+        // The first write may be a whole change, so let the renderer start while a member is asked about that.
+        let is_first_write = state.permanent_version != self.seen.permanent_version
+            && self.schedule.due_at().is_none();
+        if is_first_write && self.plan.hook.wait.is_none() && self.plan.has_templates() {
+            sandbox::prestart();
+        }
+
         if state.version == self.seen.version {
             if state.index > self.seen.index
                 && self.schedule.due_at().is_none()

@@ -19,9 +19,6 @@ use crate::hook::record::backup;
 /// The disk work that remains after the new files are renamed into place. Dropping this value does
 /// not cancel the disk syncs.
 pub(crate) struct DeferredWork {
-    /// Open handles to the replaced files. Keeping the files open postpones the freeing of their
-    /// disk blocks, an operation that can be as slow as a sync.
-    replaced: Vec<File>,
     syncing: JoinHandle<Result<(), WriteError>>,
 }
 
@@ -45,8 +42,8 @@ impl DeferredWork {
     /// Renames the new files over the old ones, and starts to sync their directories in the
     /// background. This function does blocking I/O.
     ///
-    /// `replaced` holds the old files open, which postpones the work of freeing their blocks (see
-    /// [`open_replaced`]).
+    /// `replaced` holds the old files open (see [`open_replaced`]). They are closed after the sync,
+    /// so that their blocks are freed while the command runs.
     pub(crate) fn replace(new: &[NewFile], replaced: Vec<File>) -> Result<Self, WriteError> {
         let mut directories = Vec::new();
         for file in new {
@@ -58,17 +55,17 @@ impl DeferredWork {
         for file in new {
             file.install().map_err(|error| file.error(error))?;
         }
-        Ok(Self {
-            replaced,
-            syncing: spawn_blocking(move || sync_each(directories)),
-        })
+
+        let syncing = spawn_blocking(move || {
+            let synced = sync_each(directories);
+            drop(replaced);
+            synced
+        });
+        Ok(Self { syncing })
     }
 
-    /// Closes the replaced files, which frees their disk blocks. Then waits until the new files are
-    /// durable.
+    /// Waits until the new files are durable, and the blocks of the replaced ones are free.
     pub(crate) async fn finish(self) -> Result<Result<(), WriteError>, JoinError> {
-        let Self { replaced, syncing } = self;
-        spawn_blocking(move || drop(replaced)).await?;
-        syncing.await
+        self.syncing.await
     }
 }

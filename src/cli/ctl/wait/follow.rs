@@ -52,6 +52,14 @@ pub(crate) struct AwaitedHooks {
     pub(crate) are_new: bool,
 }
 
+/// The first state of the hooks that a command has found.
+struct Discovery {
+    progress: ChangeProgress,
+    /// Whether the first response lacked the hooks.
+    has_waited: bool,
+    has_awaited_new_hooks: bool,
+}
+
 /// The last state of one change, and the progress lines that were printed for it.
 pub(crate) struct ChangePoller {
     pub(crate) followed: FollowedChange,
@@ -82,35 +90,67 @@ impl AwaitedHooks {
         api: Api,
         prefixes: &[String],
     ) -> Result<Self, Exit> {
-        // An unsupported cluster might not record the outcome of the change.
-        session.client.check_cluster_support().await?;
-        Self::discover(session, api, prefixes, false).await
+        let mut hooks = Self::for_prefixes(api, prefixes, false);
+        let deadline = WaitDeadline::new(Some(DISCOVERY_LIMIT));
+
+        // The request for the rollouts also refuses an unsupported cluster, which might not record
+        // the outcome of the change. So its error ends the discovery, and takes precedence.
+        let listing = async {
+            match hooks.fetch_rollouts(session, &[]).await {
+                Err(error) if error.fault() == Fault::Unavailable => Ok(None),
+                listed => listed.map(Some),
+            }
+        };
+        let discovering = async { Ok::<_, RecordError>(hooks.discover(session, &deadline).await) };
+        let (listed, discovered) = tokio::try_join!(Box::pin(listing), Box::pin(discovering))?;
+        let discovery = discovered?;
+
+        let overview = match listed {
+            Some(overview) if !discovery.has_waited => hooks.selection.filter(overview)?,
+            Some(_) | None => hooks.fetch_selected(session, &deadline).await?,
+        };
+        hooks.note_start(discovery, overview);
+        Ok(hooks)
     }
 
     /// Finds the hooks of a site. There may be none yet, because the change itself creates them.
     pub(crate) async fn find_in_site(session: &Session, site: &str) -> Result<Self, Exit> {
-        let prefixes = layout::list_prefixes(site);
-        Box::pin(Self::discover(session, Api::V2, &prefixes, true)).await
+        let mut hooks = Self::for_prefixes(Api::V2, &layout::list_prefixes(site), true);
+        let deadline = WaitDeadline::new(Some(DISCOVERY_LIMIT));
+
+        let discovery = Box::pin(hooks.discover(session, &deadline)).await?;
+        let overview = hooks.fetch_selected(session, &deadline).await?;
+        hooks.note_start(discovery, overview);
+        Ok(hooks)
     }
 
-    async fn discover(
-        session: &Session,
-        api: Api,
-        prefixes: &[String],
-        is_site: bool,
-    ) -> Result<Self, Exit> {
-        let deadline = WaitDeadline::new(Some(DISCOVERY_LIMIT));
-        let query = ProgressQuery {
-            change: None,
+    fn for_prefixes(api: Api, prefixes: &[String], is_site: bool) -> Self {
+        let selection = RolloutSelection::Overlapping {
             api,
             prefixes: prefixes.to_vec(),
         };
+        Self {
+            query: ProgressQuery {
+                change: None,
+                api,
+                prefixes: prefixes.to_vec(),
+            },
+            is_site,
+            ..Self::new(selection)
+        }
+    }
 
+    /// Reads the state of the hooks, as soon as their hosts have reported them.
+    async fn discover(
+        &self,
+        session: &Session,
+        deadline: &WaitDeadline,
+    ) -> Result<Discovery, Exit> {
+        let mut has_waited = false;
         let mut has_awaited_new_hooks = false;
+
         let progress = loop {
-            let progress = deadline
-                .retry(session, || session.client.fetch_progress(&query))
-                .await?;
+            let progress = self.fetch_present(session, deadline).await?;
             let has_checked_hook = progress
                 .hooks
                 .iter()
@@ -121,30 +161,30 @@ impl AwaitedHooks {
 
             if progress.lacks_reports && !deadline.remaining().is_zero() {
                 sleep(POLL_INTERVAL).await;
-            } else if is_site {
+            } else if self.is_site {
                 break progress;
             } else if has_awaited_new_hooks {
-                return Err(refuse_unwatched(session, query, &progress).await);
+                return Err(refuse_unwatched(session, self.query.clone(), &progress).await);
             } else {
                 await_new_hooks(session).await;
                 has_awaited_new_hooks = true;
             }
+            has_waited = true;
         };
 
-        let mut hooks = Self {
-            selection: RolloutSelection::Overlapping {
-                api,
-                prefixes: prefixes.to_vec(),
-            },
-            query,
-            groups: Vec::new(),
-            start: progress,
-            is_site,
-            are_new: has_awaited_new_hooks,
-        };
-        let selected = hooks.fetch_selected(session, &deadline).await?.rollouts;
-        hooks.groups = selected.into_iter().map(|rollout| rollout.group).collect();
-        Ok(hooks)
+        Ok(Discovery {
+            progress,
+            has_waited,
+            has_awaited_new_hooks,
+        })
+    }
+
+    fn note_start(&mut self, discovery: Discovery, selected: Overview) {
+        self.start = discovery.progress;
+        self.are_new = discovery.has_awaited_new_hooks;
+
+        let rollouts = selected.rollouts.into_iter();
+        self.groups = rollouts.map(|rollout| rollout.group).collect();
     }
 
     pub(crate) async fn fetch_selected(
@@ -197,7 +237,9 @@ impl AwaitedHooks {
     /// Asks the hooks to reread their keys without waiting for the debounce delay. Ignores an
     /// error, because the request only saves time.
     pub(crate) async fn skip_debounce(&self, session: &Session) {
-        let _ = timeout(RESPONSE_TIMEOUT, self.fetch_rollouts(session, &self.groups)).await;
+        if !self.groups.is_empty() {
+            let _ = timeout(RESPONSE_TIMEOUT, self.fetch_rollouts(session, &self.groups)).await;
+        }
     }
 
     /// Fetches the present state of the hooks, and the changes in progress.
@@ -211,6 +253,7 @@ impl AwaitedHooks {
     }
 
     /// Reads the results of an ended change, or else the present state. The wait may have used up its deadline, so this has its own.
+    /// While the results lack the report of a host, the member holds the request for up to `POLL_INTERVAL`.
     pub(crate) async fn fetch_results(
         &self,
         session: &Session,
@@ -221,7 +264,7 @@ impl AwaitedHooks {
             ..self.query.clone()
         };
         let deadline = WaitDeadline::new(Some(DISCOVERY_LIMIT));
-        let read = || session.client.fetch_progress(&query);
+        let read = || session.client.await_outcome(&query, POLL_INTERVAL);
         deadline.retry(session, read).await
     }
 }

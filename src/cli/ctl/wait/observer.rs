@@ -105,7 +105,12 @@ impl<'a> Observer<'a> {
     async fn answer(&mut self, inquiry: AnswerAttempt) -> Result<Duration, Exit> {
         match inquiry.question {
             Question::Change(id, role) => return self.poll_change(id, role, inquiry).await,
-            Question::Leftovers(id) => self.read_leftovers(id).await,
+            Question::Leftovers(id) => {
+                // The member holds this request, unless it is of an earlier release.
+                let started = Instant::now();
+                self.read_leftovers(id).await;
+                return Ok(POLL_INTERVAL.saturating_sub(started.elapsed()));
+            }
             Question::Overlap(id) => {
                 let has_other_key = match self.file {
                     Some(file) => file.has_value_of(id, &self.deadline).await?,

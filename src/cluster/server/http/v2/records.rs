@@ -218,10 +218,12 @@ async fn respond(
         }
         RecordRoute::Progress => {
             let query: ProgressQuery = parse(request).await?;
-            if let (Some(id), Some(limit)) = (query.change, parse_wait(request.uri().query())?) {
-                service.await_outcome(caller, id, limit).await;
-            }
-            let progress = service.read_progress(caller, reports, &query).await?;
+            let progress = match parse_wait(request.uri().query())? {
+                Some(limit) => {
+                    Box::pin(service.await_progress(caller, reports, &query, limit)).await?
+                }
+                None => service.read_progress(caller, reports, &query).await?,
+            };
             return Ok(reply::json_line(&progress));
         }
         RecordRoute::Whole => {

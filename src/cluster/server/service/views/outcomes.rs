@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use oxetcd_base::access::Principal;
 use oxetcd_base::access::ranges::Permission;
 use oxetcd_base::api::Api;
+use oxetcd_base::util::pace::Pace;
 use oxetcd_fleet::history::HistoryPage;
 use oxetcd_fleet::hook_keys::to_hook_name;
 use oxetcd_fleet::release::{describe_old_host, is_too_old};
@@ -32,6 +33,9 @@ use crate::service::rollouts::rollout_rights::{
     identify_sender, mask_instances, may_follow, may_read_drains, may_use_key,
 };
 
+/// The interval between two surveys for one request while reports keep changing.
+const SURVEY_PAUSE: Duration = Duration::from_millis(50);
+
 /// The data needed to tell a client how far hooks have got in applying their keys.
 struct Survey<'a> {
     store: &'a Store,
@@ -41,9 +45,39 @@ struct Survey<'a> {
 }
 
 impl Service {
+    /// Does the same as [`Self::read_progress`], but first waits up to `limit` for the final outcome
+    /// of `query.change`, and for the reports that say what that change has done on the hosts.
+    pub(crate) async fn await_progress(
+        &self,
+        caller: &Principal,
+        reports: &Reports,
+        query: &ProgressQuery,
+        limit: Duration,
+    ) -> Result<ChangeProgress, RecordError> {
+        let deadline = Instant::now() + limit;
+        if let Some(id) = query.change {
+            self.await_outcome(caller, id, limit).await;
+        }
+
+        let mut changes = reports.subscribe();
+        let mut pace = Pace::default();
+        loop {
+            let progress = self.read_progress(caller, reports, query).await?;
+            let has_succeeded = progress.outcome == Some(ChangeOutcome::Succeeded);
+            let awaits_report =
+                progress.awaits_leftovers || has_succeeded && progress.awaits_effects;
+            if !awaits_report || Instant::now() >= deadline {
+                return Ok(progress);
+            }
+
+            pace.pause(SURVEY_PAUSE).await;
+            let _ = timeout_at(deadline, changes.changed()).await;
+        }
+    }
+
     /// Waits up to `limit` until the change `id` has its final outcome. Returns at once if the
     /// caller may not read that change.
-    pub(crate) async fn await_outcome(&self, caller: &Principal, id: u64, limit: Duration) {
+    async fn await_outcome(&self, caller: &Principal, id: u64, limit: Duration) {
         let store = self.applied().store.clone();
         if find_readable_change(&store, caller, id).is_err() {
             return;

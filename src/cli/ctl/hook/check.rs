@@ -19,6 +19,7 @@ use oxetcd_hookfile::render::ClaimError;
 use oxetcd_hookfile::schema::advice::list_advice;
 use oxetcd_hookfile::schema::directory::HookDirectory;
 use oxetcd_hookfile::schema::file::Hook;
+use oxetcd_template::sandbox::Batch;
 use oxetcd_template::watched::subject::Subject;
 
 use super::{key_hooks, other_etcd};
@@ -83,6 +84,8 @@ pub(crate) async fn check(
     warn_of_unknown_services(global, &plans).await;
     warn_of_keys_elsewhere(global, &subjects).await;
 
+    // Compile and render the templates of all hooks in one process.
+    let _batch = Batch::default();
     let mut valid = Vec::new();
     for plan in plans {
         warn(&plan, &plan.warnings());

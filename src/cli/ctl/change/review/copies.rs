@@ -82,8 +82,7 @@ impl Checker<'_> {
         for copy in hook.list_copies() {
             let source = &copy.source;
             let key = &source.key;
-            let has_values =
-                |source: &CopySource| keys.values.keys().any(|key| source.has_key(key));
+            let has_values = |source: &CopySource| keys.list_copied(source).next().is_some();
             if has_values(source) {
                 continue;
             }

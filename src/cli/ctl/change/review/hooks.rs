@@ -9,7 +9,9 @@ use oxetcd_client::RecordError;
 use oxetcd_fleet::history::WantedKeys;
 use oxetcd_fleet::hook_keys::to_hook_name;
 use oxetcd_fleet::report::TemplateUse;
-use oxetcd_fleet::report::inputs::{RenderingHook, RenderingHost, StoredTemplate, TemplateInputs};
+use oxetcd_fleet::report::inputs::{
+    RenderingHook, RenderingHost, StoredTemplate, TemplateInputs, UncheckedHook,
+};
 use oxetcd_fleet::rollout::progress::INCOMPLETE_REPORT_ADVICE;
 use oxetcd_hookfile::render::name_inline_template;
 use oxetcd_hookfile::schema::template::{Syntax, Template, TemplateText};
@@ -20,6 +22,14 @@ use super::Checker;
 use super::definitions::{Definition, HookChange};
 use super::finding::{Finding, Place, Severity};
 use super::reads::Reads;
+
+/// The hooks that the hosts have reported, as far as a change needs them.
+#[derive(Default)]
+pub(super) struct ReportedHooks {
+    pub(super) rendering: Vec<RenderingHook>,
+    pub(super) unchecked: Vec<UncheckedHook>,
+    pub(super) template_uses: Vec<TemplateUse>,
+}
 
 /// A hook, and the hosts that run it with the same settings.
 pub(super) struct CheckedHook {
@@ -139,11 +149,46 @@ impl CheckedHook {
 }
 
 impl Checker<'_> {
+    /// Fetches the lists that the change needs, all at once.
+    pub(super) async fn fetch_reported_hooks(&self) -> Result<ReportedHooks, RecordError> {
+        let client = self.client;
+        let has_changes = !self.changes.is_empty();
+        let fetching_unchecked = async {
+            if !has_changes {
+                return Ok(Vec::new());
+            }
+            client.fetch_unchecked_hooks().await
+        };
+
+        // The uses of templates matter only for a removed key, and for `guess_hook`, which needs a prefix.
+        let has_removals = self.changes.values().any(Option::is_none);
+        let has_prefixes = !self.proposal.wanted.prefixes.is_empty();
+        let needs_uses = has_removals || has_changes && has_prefixes;
+        let fetching_uses = async {
+            if !needs_uses {
+                return Ok(Vec::new());
+            }
+            client.fetch_template_uses().await
+        };
+
+        let (rendering, unchecked, template_uses) = tokio::try_join!(
+            client.fetch_rendering_hooks(),
+            fetching_unchecked,
+            fetching_uses
+        )?;
+        Ok(ReportedHooks {
+            rendering,
+            unchecked,
+            template_uses,
+        })
+    }
+
     /// Lists the hooks that are changed or watch a changed key, and adds the warnings of hosts.
     pub(super) async fn list_affected_hooks(
         &mut self,
         changes: &[HookChange<'_>],
-    ) -> Result<Vec<CheckedHook>, RecordError> {
+        reports: ReportedHooks,
+    ) -> Vec<CheckedHook> {
         // Ignore what hosts report about a changed hook, because it describes the old definition.
         let mut replaced = BTreeSet::new();
         for change in changes {
@@ -153,7 +198,7 @@ impl Checker<'_> {
 
         let mut hooks = Vec::from_iter(changes.iter().filter_map(CheckedHook::from_change));
         let mut reported_templates = BTreeSet::new();
-        for mut reported in self.client.fetch_rendering_hooks().await? {
+        for mut reported in reports.rendering {
             if !overlaps(&reported.inputs, self.proposal.wanted) {
                 continue;
             }
@@ -175,31 +220,29 @@ impl Checker<'_> {
             }
         }
 
-        if !self.changes.is_empty() {
-            self.warn_of_unchecked(&replaced).await?;
-            for used in self.client.fetch_template_uses().await? {
-                let is_replaced = replaced.contains(&(used.hook.as_str(), used.host.as_str()));
-                if used.api != self.proposal.wanted.api || is_replaced {
-                    continue;
-                }
-                self.warn_of_removed_template(&used);
+        self.warn_of_unchecked(reports.unchecked, &replaced);
+        for used in reports.template_uses {
+            let is_replaced = replaced.contains(&(used.hook.as_str(), used.host.as_str()));
+            if used.api != self.proposal.wanted.api || is_replaced {
+                continue;
+            }
+            self.warn_of_removed_template(&used);
 
-                // Reports lack the settings of hosts that went down before
-                // the members last restarted.
-                if !reported_templates.contains(&used.key)
-                    && let Some(guess) = guess_hook(&used, self.proposal.wanted)
-                    && self.is_affected(&guess.inputs)
-                {
-                    hooks.push(CheckedHook {
-                        is_guessed: true,
-                        ..CheckedHook::new(guess, None)
-                    });
-                }
+            // Reports lack the settings of hosts that went down before
+            // the members last restarted.
+            if !reported_templates.contains(&used.key)
+                && let Some(guess) = guess_hook(&used, self.proposal.wanted)
+                && self.is_affected(&guess.inputs)
+            {
+                hooks.push(CheckedHook {
+                    is_guessed: true,
+                    ..CheckedHook::new(guess, None)
+                });
             }
         }
 
         hooks.retain(|hook| !hook.hosts.is_empty());
-        Ok(hooks)
+        hooks
     }
 
     fn is_affected(&self, inputs: &TemplateInputs) -> bool {
@@ -278,13 +321,14 @@ impl Checker<'_> {
     }
 
     /// Warns of each host whose report lacks the settings of a hook that the change may affect.
-    async fn warn_of_unchecked(
+    fn warn_of_unchecked(
         &mut self,
+        reported: Vec<UncheckedHook>,
         replaced: &BTreeSet<(&str, &str)>,
-    ) -> Result<(), RecordError> {
+    ) {
         let api = self.proposal.wanted.api;
         let mut by_host: BTreeMap<String, Vec<String>> = BTreeMap::new();
-        for unchecked in self.client.fetch_unchecked_hooks().await? {
+        for unchecked in reported {
             let is_replaced =
                 replaced.contains(&(unchecked.hook.as_str(), unchecked.host.as_str()));
             let may_be_affected = unchecked
@@ -306,7 +350,6 @@ impl Checker<'_> {
             );
             self.add(Finding::new(Severity::Existing, text));
         }
-        Ok(())
     }
 
     fn warn_of_removed_template(&mut self, used: &TemplateUse) {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use oxetcd_agent::hook::read_part;
 use oxetcd_base::util::user_file::excerpt;
+use oxetcd_fleet::report::inputs::CopySource;
 use oxetcd_hookfile::render::decode_template;
 use oxetcd_template::watched::subject::Subject;
 use oxetcd_template::watched::tree::{Tree, clean, is_within};
@@ -118,6 +119,17 @@ impl HookKeys {
         !is_listed
             && !self.is_owned(key)
             && self.unreadable.iter().any(|subject| subject.has_key(key))
+    }
+
+    /// Lists the known keys that `source` copies, without a scan of all other keys.
+    pub(super) fn list_copied<'k>(&'k self, source: &CopySource) -> impl Iterator<Item = &'k str> {
+        let mut first = source.key.clone();
+        if source.is_directory {
+            first = format!("{}/", first.trim_end_matches('/'));
+        }
+
+        let following = self.values.range(first..).map(|(key, _)| key.as_str());
+        following.take_while(move |key| source.has_key(key))
     }
 
     /// Returns whether a key that begins with `prefix` may be unreadable.

@@ -36,8 +36,11 @@ use std::time::{Duration, Instant};
 use oxetcd_client::{Client, RecordError};
 use oxetcd_fleet::history::{PlannedChange, WantedKeys};
 use oxetcd_fleet::hook_keys::HookGroup;
+use oxetcd_template::sandbox::Batch;
 use oxetcd_template::watched::subject::Subject;
 use oxetcd_template::watched::tree::Tree;
+
+use hooks::ReportedHooks;
 
 pub(crate) use definitions::HookChange;
 pub(crate) use finding::{Finding, Severity};
@@ -96,8 +99,11 @@ pub(crate) async fn review<'a>(
     let mut checker = Checker::new(client, proposal);
     let changed = checker.check_definitions();
     checker.check_order(&changed);
-    let mut hooks = checker.list_affected_hooks(&changed).await?;
+    let reports = Box::pin(checker.fetch_reported_hooks()).await?;
+    let mut hooks = checker.list_affected_hooks(&changed, reports).await;
 
+    // Render for all hooks and hosts in one process.
+    let _batch = Batch::default();
     for hook in &mut hooks {
         let mut keys = checker.read_inputs(hook).await;
         checker.check_values(hook, &keys).await;
@@ -135,14 +141,19 @@ pub(crate) async fn fetch_reported(
     wanted: &WantedKeys,
 ) -> Result<Vec<Finding>, RecordError> {
     let plan = PlannedChange::default();
-    let groups = client.fetch_hook_groups().await?;
+    let (groups, rendering) =
+        tokio::try_join!(client.fetch_hook_groups(), client.fetch_rendering_hooks())?;
     let proposal = Proposal {
         groups: &groups,
         ..Proposal::without_groups(wanted, &plan)
     };
 
     let mut checker = Checker::new(client, proposal);
-    checker.list_affected_hooks(&[]).await?;
+    let reports = ReportedHooks {
+        rendering,
+        ..ReportedHooks::default()
+    };
+    checker.list_affected_hooks(&[], reports).await;
     checker.check_leftovers();
     Ok(checker.findings)
 }

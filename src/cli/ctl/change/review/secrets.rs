@@ -74,8 +74,7 @@ impl Checker<'_> {
         }
 
         for copy in hook.list_copies() {
-            let known = keys.values.keys().map(String::as_str);
-            let mut sources = BTreeSet::from_iter(known.filter(|key| copy.source.has_key(key)));
+            let mut sources = BTreeSet::from_iter(keys.list_copied(&copy.source));
             if sources.is_empty() {
                 sources.insert(&copy.source.key);
             }
@@ -99,7 +98,7 @@ impl Checker<'_> {
                 continue;
             }
 
-            let find_unmarked = |marks: &[String]| {
+            let find_unmarked = |marks: &BTreeSet<String>| {
                 let key = unasked.iter().find(|key| !is_marked(&clean(key), marks))?;
                 Some(String::clone(key))
             };

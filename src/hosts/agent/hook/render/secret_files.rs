@@ -1,6 +1,7 @@
 //! Finds the secrets from which a hook's files are made. `record::access` then protects those files,
 //! and the secrets are masked in the output of the hook's commands.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,7 +22,7 @@ use oxetcd_hookfile::schema::template::TemplateText;
 use oxetcd_hookfile::wanted::{Rendered, Secret};
 use oxetcd_template::usage::KeyUsage;
 use oxetcd_template::watched::subject::Subject;
-use oxetcd_template::watched::tree::{Tree, clean, is_within};
+use oxetcd_template::watched::tree::{Tree, clean, list_enclosing};
 
 use crate::hook::plan::state::{FileSource, StatePlan};
 use crate::hook::record::access::{is_recorded, is_written, lacks_mode};
@@ -34,7 +35,7 @@ pub const SECRETS_PREFIX: &str = "/secrets";
 const QUERY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// For each key of a hook, the secret keys and prefixes that overlap with it.
-pub(super) type FetchedMarks = Vec<Result<Vec<String>, PrepareError>>;
+pub(super) type FetchedMarks = Vec<Result<BTreeSet<String>, PrepareError>>;
 
 /// Fetches the marks that [`list_secrets`] needs.
 ///
@@ -51,7 +52,7 @@ pub(super) async fn fetch_hook_marks(
 
     let subjects = plan.subjects();
     let fetching = subjects.iter().map(|subject| {
-        let find_unmarked = move |marks: &[String]| {
+        let find_unmarked = move |marks: &BTreeSet<String>| {
             let mut nodes = tree.below(&clean(&subject.key)).into_iter();
             let node = nodes.find(|node| node.has_value() && !is_marked(&node.key, marks))?;
             Some(node.stored_key().to_owned())
@@ -81,7 +82,7 @@ pub(super) async fn list_secrets(
         return Ok(masked);
     }
 
-    let mut marks = vec![SECRETS_PREFIX.to_owned()];
+    let mut marks = BTreeSet::from([SECRETS_PREFIX.to_owned()]);
     let mut is_unanswered = false;
     for result in fetched {
         match result {
@@ -212,13 +213,13 @@ fn has_new_content(plan: &StatePlan, files: &[Rendered]) -> bool {
 pub async fn fetch_marks(
     client: &Client,
     subject: &Subject,
-    find_unmarked: impl FnOnce(&[String]) -> Option<String>,
-) -> Result<Vec<String>, PrepareError> {
+    find_unmarked: impl FnOnce(&BTreeSet<String>) -> Option<String>,
+) -> Result<BTreeSet<String>, PrepareError> {
     let Some(page) = fetch_page(client, subject.api, &subject.key).await? else {
-        return Ok(Vec::new());
+        return Ok(BTreeSet::new());
     };
     let root = clean(&subject.key);
-    let below = Vec::from_iter(page.secret_below.iter().map(|mark| clean(mark)));
+    let below = BTreeSet::from_iter(page.secret_below.iter().map(|mark| clean(mark)));
 
     // A role that may read only the keys below the root learns nothing about the root itself. Ask
     // about a key without a mark of its own then, which is secret only through a mark further up.
@@ -231,15 +232,15 @@ pub async fn fetch_marks(
     }
 
     Ok(if is_secret == Some(true) {
-        vec![root]
+        BTreeSet::from([root])
     } else {
         below
     })
 }
 
 /// Returns whether one of `marks` covers the normalized `key`.
-pub fn is_marked(key: &str, marks: &[String]) -> bool {
-    marks.iter().any(|mark| is_within(key, mark))
+pub fn is_marked(key: &str, marks: &BTreeSet<String>) -> bool {
+    list_enclosing(key).any(|path| marks.contains(path))
 }
 
 /// Asks the history about `key`, without listing any change. Returns `None` if there is no history.
@@ -300,6 +301,20 @@ fn read_secret(tree: &Tree, key: &str) -> Option<Secret> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_mark_covers_its_key_and_the_keys_below_it() {
+        let marks = BTreeSet::from(["/a", "/b/c"].map(String::from));
+        for key in ["/a", "/a/x/y", "/b/c", "/b/c/d"] {
+            assert!(is_marked(key, &marks), "{key}");
+        }
+        for key in ["/", "/ab", "/b", "/b/cd"] {
+            assert!(!is_marked(key, &marks), "{key}");
+        }
+
+        let root = BTreeSet::from([String::from("/")]);
+        assert!(is_marked("/any/key", &root));
+    }
 
     #[test]
     fn a_bundle_with_a_private_key_is_not_public() {

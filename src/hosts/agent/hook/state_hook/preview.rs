@@ -11,6 +11,7 @@ use oxetcd_client::Client;
 use oxetcd_hookfile::render::PrepareError;
 use oxetcd_hookfile::schema::directory::PrintLine;
 use oxetcd_hookfile::wanted::{Content, Rendered};
+use oxetcd_template::sandbox::Batch;
 use oxetcd_template::text::TEXT_BYTES_MAX;
 use oxetcd_template::watched::subject::Subject;
 use oxetcd_template::watched::tree::Tree;
@@ -60,6 +61,8 @@ pub struct Previewer<'a> {
     hides_changes: bool,
     /// The total time spent computing diffs so far, which counts against `DIFF_TIME_MAX`.
     diff_time: Duration,
+    /// The guard with which all hooks share one rendering process.
+    _batch: Batch,
 }
 
 impl<'a> Previewer<'a> {

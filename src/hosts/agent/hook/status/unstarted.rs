@@ -19,6 +19,12 @@ pub fn list_unstarted(directory: &Path, hooks: &Statuses, start: &str) -> Vec<St
         )
     };
 
+    let files = HookDirectory::open(directory).map_err(|error| error.summarize());
+    let read = |name: &str| match &files {
+        Ok(files) => files.read(name).map_err(|error| error.summarize()),
+        Err(cause) => Err(cause.clone()),
+    };
+
     let mut warnings = Vec::new();
     for name in HookDirectory::list_names(directory).unwrap_or_default() {
         let status = hooks.get(&name);
@@ -26,10 +32,8 @@ pub fn list_unstarted(directory: &Path, hooks: &Statuses, start: &str) -> Vec<St
             continue;
         }
 
-        match HookDirectory::open(directory).and_then(|files| files.read(&name)) {
-            Err(error) => {
-                warnings.push(format!("hook {name}: cannot start: {}", error.summarize()))
-            }
+        match read(&name) {
+            Err(cause) => warnings.push(format!("hook {name}: cannot start: {cause}")),
             Ok(_) if status.is_none() => warnings.push(describe(&name, &format!("{name}.yaml"))),
             Ok(_) => {}
         }

@@ -3,11 +3,13 @@
 use std::ffi::OsString;
 use std::fmt::Display;
 use std::io::Write;
+use std::path::Path;
 use std::process::ExitCode;
 
 use clap::error::ErrorKind;
 
 use oxetcd_base::yaml::report::{Report, escape_controls};
+use oxetcd_hookfile::schema::locations::explain_unread;
 use oxetcd_system::config::{argv, summary};
 use oxetcd_system::host::systemd::PACKAGED_UNIT;
 use oxetcd_system::host::{exit, stderr, systemd};
@@ -233,9 +235,14 @@ impl Options {
             return Ok(self.refuse(&[refusal]));
         }
 
+        let unread = self.list_unread_files(&prepared.outcome);
         if let Outcome::Plan(plan) = &prepared.outcome
             && self.is_attended(host)
         {
+            if !unread.is_empty() {
+                return Ok(self.refuse(&unread));
+            }
+
             let losses = self.list_losses(host, loaded, &context.host, &prepared, plan);
             if !losses.is_empty() {
                 return Ok(self.refuse(&losses));
@@ -257,6 +264,7 @@ impl Options {
         // Save the origins first, because they may follow from a kept document that this run replaces.
         save_origins(host, &prepared, printed);
         host.add_skipped(std::mem::take(&mut prepared.skipped));
+        host.add_skipped(unread);
         if let Outcome::Plan(plan) = &prepared.outcome
             && self.is_join
         {
@@ -312,6 +320,23 @@ impl Options {
         let has_argument = matches!(self.source, Source::File(_) | Source::Url(_));
         let is_by_hand = has_argument || host.has_terminal();
         self.is_join || is_by_hand && !host.is_part_of_boot()
+    }
+
+    /// Describes each planned file that would have no effect, because it is in the directory that this host does not use.
+    fn list_unread_files(&self, outcome: &Outcome) -> Vec<String> {
+        let Outcome::Plan(plan) = outcome else {
+            return Vec::new();
+        };
+
+        let mut unread = Vec::new();
+        for step in &plan.steps {
+            if let Step::Write(file) = step
+                && let Some(reason) = explain_unread(&self.root, Path::new(&file.path))
+            {
+                unread.push(format!("{}: {reason}", file.path));
+            }
+        }
+        unread
     }
 
     /// Lists what the host would lose through `plan`.

@@ -201,6 +201,7 @@ pub(super) fn prepare_with(
         wanted,
         earlier,
         kept: &kept.announcers,
+        has_separate_directory: host.has_separate_directory,
         read_file,
     });
     report_removals(&checked, announcements.as_ref(), &mut decisions);
@@ -234,12 +235,11 @@ pub(super) fn prepare_with(
             plan.keep_hook_service_running(&merged.document);
         }
     } else {
-        let announced = wanted.as_deref().unwrap_or_default();
         plan.outlast_boot(
             &merged.document,
             &checked,
             &kept.wanted,
-            announced,
+            announcements.as_ref(),
             read_file,
         );
         plan.skip_oneshot_autostarts(&host.drop_ins, read_file);

@@ -5,6 +5,7 @@ use std::io::{self, IsTerminal, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use oxetcd_hookfile::schema::locations::{SEPARATE_DIRECTORY, find_directory_in_use};
 use oxetcd_hookfile::units::UNIT_DIRECTORIES;
 use oxetcd_system::config::sources::file::SYSTEM_PATH;
 use oxetcd_system::host::stderr;
@@ -142,6 +143,7 @@ impl<'o> Host<'o> {
             hooks: self.hooks(),
             etcd_files: self.read_etcd_files(),
             drop_ins: self.list_drop_ins(),
+            has_separate_directory: find_directory_in_use(&self.root) == SEPARATE_DIRECTORY,
         }
     }
 

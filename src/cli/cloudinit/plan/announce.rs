@@ -6,11 +6,12 @@
 use std::collections::BTreeSet;
 
 use oxetcd_hookfile::announce_settings::variable;
+use oxetcd_hookfile::schema::locations::{SEPARATE_DIRECTORY, SHARED_DIRECTORY};
 
 use super::step::{Enable, Notify, Plan};
 use super::units::{has_password, to_drop_in, to_file_directive};
 use crate::check::{Announcement, Unit, Verb};
-use crate::paths::{self, ANNOUNCE_DIRECTORY, ANNOUNCE_RECORD};
+use crate::paths::{self, ANNOUNCE_RECORD};
 
 pub(crate) struct Announcements<'a> {
     pub(crate) wanted: &'a [Announcement],
@@ -18,6 +19,8 @@ pub(crate) struct Announcements<'a> {
     pub(crate) earlier: &'a BTreeSet<String>,
     /// The names in `earlier` that stay, because another document has set them up.
     pub(crate) kept: &'a BTreeSet<String>,
+    /// Whether the operator's settings are in `/etc/oxetcd`.
+    pub(crate) has_separate_directory: bool,
     pub(crate) read_file: &'a dyn Fn(&str) -> Option<String>,
 }
 
@@ -27,6 +30,15 @@ impl Announcements<'_> {
         let is_wanted = |name: &String| self.wanted.iter().any(|item| item.name == *name);
         let dropped = self.earlier.difference(self.kept);
         dropped.filter(move |name| !is_wanted(name))
+    }
+
+    /// Returns the directory whose `announce.d` has the operator's settings.
+    pub(super) fn to_directory(&self) -> &'static str {
+        if self.has_separate_directory {
+            SEPARATE_DIRECTORY
+        } else {
+            SHARED_DIRECTORY
+        }
     }
 }
 
@@ -39,6 +51,7 @@ impl Plan {
             earlier,
             kept,
             read_file,
+            ..
         } = announcements;
         for name in announcements.list_removed() {
             self.remove_announcer(name, units);
@@ -60,7 +73,7 @@ impl Plan {
         }
 
         for announcement in *wanted {
-            self.write_settings(announcement, read_file);
+            self.write_settings(announcement, announcements.to_directory(), read_file);
             self.queue_announcer(&announcement.name, units);
         }
     }
@@ -69,6 +82,7 @@ impl Plan {
     pub(super) fn write_settings(
         &mut self,
         Announcement { name, variables }: &Announcement,
+        directory: &str,
         read_file: &dyn Fn(&str) -> Option<String>,
     ) {
         let unit = announcer(name);
@@ -86,7 +100,7 @@ impl Plan {
 
         // Name the operator's file again, because the last file takes precedence.
         if self.find_write(&paths::secrets(&unit)).is_some() {
-            text += &to_file_directive(&format!("-{ANNOUNCE_DIRECTORY}%i.conf"));
+            text += &to_file_directive(&format!("-{directory}/announce.d/%i.conf"));
         }
         self.write(path, text, Notify::UnitFile(unit));
     }

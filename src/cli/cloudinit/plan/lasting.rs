@@ -26,7 +26,7 @@ impl Plan {
         document: &Document,
         checked: &Checked,
         items: &BTreeSet<Item>,
-        announced: &[Announcement],
+        announcements: Option<&Announcements<'_>>,
         read_file: ReadFile<'_>,
     ) {
         // `runtime: true` and `enable: false` say that a unit is not meant for the next boot.
@@ -38,8 +38,10 @@ impl Plan {
 
         for item in items {
             if let Item::Announcer(name) = item {
-                if let Some(announcement) = announced.iter().find(|other| other.name == *name) {
-                    self.keep_announcer(announcement, is_temporary, read_file);
+                if let Some(all) = announcements
+                    && let Some(announcement) = all.wanted.iter().find(|other| other.name == *name)
+                {
+                    self.keep_announcer(announcement, all.to_directory(), is_temporary, read_file);
                 }
             } else if self.starts(HOOKS_SERVICE) && !is_temporary(HOOKS_SERVICE) {
                 self.enable(HOOKS_SERVICE);
@@ -93,6 +95,7 @@ impl Plan {
     fn keep_announcer(
         &mut self,
         announcement: &Announcement,
+        directory: &str,
         is_temporary: impl Fn(&str) -> bool,
         read_file: ReadFile<'_>,
     ) {
@@ -104,7 +107,7 @@ impl Plan {
 
         // Plan the settings as for a new host, because the drop-in that stays below `/run` may have a password.
         let mut variables = Self::default();
-        variables.write_settings(announcement, &|_| None);
+        variables.write_settings(announcement, directory, &|_| None);
         self.copy_variables(&variables, &unit, read_file);
         self.enable(&unit);
         // This run starts the service with its announcer, which only follows the service after a boot.

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use oxetcd_hookfile::schema::directory::{SEPARATE_DIRECTORY, SHARED_DIRECTORY};
+use oxetcd_hookfile::schema::locations::find_directory_in_use;
 
 /// The usual directory of hook files, which the help names.
 pub(crate) const DIRECTORY: &str = "/etc/etcd/hooks.d";
@@ -10,16 +10,9 @@ pub(crate) const DIRECTORY: &str = "/etc/etcd/hooks.d";
 /// The directory of state files, unless systemd sets `STATE_DIRECTORY`.
 pub(crate) const STATE_DIRECTORY: &str = "/var/lib/etcd-hooks";
 
-/// Returns the directory that has this host's `hooks.d` and `client.conf`.
-///
-/// The choice depends only on `/etc`, so the owner of `/etc/etcd` cannot bring its own files into use.
+/// Returns the directory that has this host's `hooks.d`, `client.conf` and `default-api`.
 pub(crate) fn find_configuration_directory() -> &'static Path {
-    let separate = Path::new(SEPARATE_DIRECTORY);
-    if separate.is_dir() {
-        separate
-    } else {
-        Path::new(SHARED_DIRECTORY)
-    }
+    Path::new(find_directory_in_use(Path::new("/")))
 }
 
 /// Returns the directory of this host's hook files.

@@ -7,10 +7,11 @@ use oxetcd_agent::hook::{API, DEFAULT_API};
 use oxetcd_base::util::user_file;
 
 use super::args::variable;
+use super::hook_directories::find_configuration_directory;
 use crate::Exit;
 
 /// The file with the host's default API. `client.conf` cannot have it, because 0.8.0 refuses unknown keys there.
-const FILE: &str = "/etc/etcd/default-api";
+const FILE: &str = "default-api";
 
 /// The flags that have a variable in etcd's program.
 pub(super) const ETCD_VARIABLES: [(&str, &str); 15] = [
@@ -70,7 +71,7 @@ impl Mode {
 
         let defaults_to_3 = match read_variable(DEFAULT_API)? {
             Some(is_3) => is_3,
-            None => read_file(Path::new(FILE))?,
+            None => read_file(&find_configuration_directory().join(FILE))?,
         };
         Ok(match (defaults_to_3, asks_for_3) {
             (false, _) => Self::Own,
@@ -94,7 +95,7 @@ impl Mode {
 
 /// Returns whether the host's file has the default 3, which our units override for themselves.
 pub(crate) fn has_host_setting() -> bool {
-    read_file(Path::new(FILE)).unwrap_or(false)
+    read_file(&find_configuration_directory().join(FILE)).unwrap_or(false)
 }
 
 /// Returns whether a file has the default 3. Blank lines and comments are ignored.

@@ -17,9 +17,8 @@ use oxetcd_base::util::user_file;
 use oxetcd_fleet::hook_keys::SOURCE_NAME;
 
 use super::file::{self, Hook, Problem};
+use super::locations::{SEPARATE_DIRECTORY, SHARED_DIRECTORY};
 use super::misplaced::{self, EXTENSION, has_yaml_extension};
-
-pub use super::locations::{SEPARATE_DIRECTORY, SHARED_DIRECTORY};
 
 const WRITABLE_BY_OTHERS: u32 = 0o022;
 

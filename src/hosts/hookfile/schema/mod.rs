@@ -13,7 +13,7 @@ mod inputs;
 pub mod json;
 pub mod key_hook;
 pub mod keys;
-mod locations;
+pub mod locations;
 mod migrate;
 pub mod misplaced;
 pub mod odd_key;

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use clap::ArgMatches;
 use clap::parser::ValueSource;
+use nix::unistd::geteuid;
 use serde::Deserialize;
 
 pub(super) use reload::CredentialFiles;
@@ -18,6 +19,7 @@ pub(super) use reload::CredentialFiles;
 use oxetcd_base::cluster::{Address, InvalidAddress};
 use oxetcd_base::util::user_file;
 use oxetcd_client::LocalDaemon;
+use oxetcd_hookfile::schema::directory::check_private_file;
 use oxetcd_system::config::TlsFiles;
 use oxetcd_system::host::{client_name, stderr};
 use oxetcd_system::net::tls::Connector;
@@ -171,7 +173,10 @@ impl ClientConfig {
         let default = find_default_file();
         let file = match &self.file {
             Some(path) => Self::from_file(path)?,
-            None if default.exists() && may_read(&default) => Self::from_file(&default)?,
+            None if default.exists() && may_read(&default) => {
+                refuse_foreign_directory(&default)?;
+                Self::from_file(&default)?
+            }
             None => return Ok(self),
         };
         if self.peers.is_empty() {
@@ -332,6 +337,17 @@ impl ClientConfig {
 /// Returns the default of `--config`.
 fn find_default_file() -> PathBuf {
     find_configuration_directory().join("client.conf")
+}
+
+/// Fails for root if another user can replace the default file. That user could name any file of root as the password, and a
+/// server of their own as the endpoint.
+fn refuse_foreign_directory(file: &Path) -> Result<(), Exit> {
+    match check_private_file(file.parent().unwrap_or(file)) {
+        Err(error) if error.is_of_foreign_directory() && geteuid().is_root() => Err(Exit::usage(
+            format!("client.conf is not safe to use: {}", error.summarize()),
+        )),
+        Ok(()) | Err(_) => Ok(()),
+    }
 }
 
 fn default_endpoints(socket: SocketUse, mode: Mode, is_etcd: bool, is_tls: bool) -> Vec<String> {

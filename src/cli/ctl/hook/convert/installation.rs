@@ -9,7 +9,8 @@ use serde_json::json;
 
 use oxetcd_client::LocalDaemon;
 use oxetcd_fleet::hook_keys::SOURCE_NAME;
-use oxetcd_hookfile::schema::directory::{SEPARATE_DIRECTORY, check_private_file};
+use oxetcd_hookfile::schema::directory::check_private_file;
+use oxetcd_hookfile::schema::locations::SEPARATE_DIRECTORY;
 use oxetcd_system::host::atomic_file::{self, Attributes};
 use oxetcd_system::host::stderr;
 use oxetcd_template::confd::conversion::Remark;

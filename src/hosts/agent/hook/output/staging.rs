@@ -9,6 +9,7 @@ use std::io;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
+use oxetcd_hookfile::schema::locations::explain_unread;
 use oxetcd_hookfile::wanted::{Content, Rendered};
 use oxetcd_system::host::atomic_file::{self, Attributes, Chown};
 
@@ -33,6 +34,10 @@ impl Staging {
     /// Returns how the disk differs from `path`, or `None` if the path needs no change.
     pub(crate) fn compare(&mut self, path: &Rendered) -> Result<Option<Difference>, WriteError> {
         let is_wanted = path.content != Content::Absent;
+        if is_wanted && let Some(reason) = explain_unread(Path::new("/"), &path.dest) {
+            return Err(WriteError::new(&path.dest, io::Error::other(reason)));
+        }
+
         let leaf = path
             .dest
             .ancestors()

@@ -2,6 +2,7 @@
 
 import json
 import re
+import shlex
 import subprocess
 from pathlib import Path
 
@@ -110,6 +111,27 @@ def test_root_may_name_the_members_without_a_certificate(hosts, position, endpoi
 def test_root_on_a_worker_has_only_its_role_at_the_members(hosts):
     for endpoints in [], ["--endpoints=10.0.0.1:2379"]:
         assert "permission denied" in run(*hosts[3].enter, *AS_ETCD, *endpoints, "put", "/hooks/all/a", "b", status=1)
+
+
+@pytest.mark.parametrize(("command", "stdin", "grants"), [
+    ("put One 1", "", ["readwrite One"]),
+    ("get Two --prefix", "", ["read Two --prefix"]),
+    ("v3 del 'Three a' Three{", "", ["readwrite 'Three a' 'Three{'"]),
+    ("lock Four true", "", ["readwrite Four/ --prefix"]),
+    ("txn", 'mod("foo") = "0"\nmod("Five") = "0"\n\nput Six 1\n\n\n', ["read Five", "readwrite Six"]),
+])
+def test_a_refusal_on_a_worker_names_the_grants_that_allow_the_command(hosts, command, stdin, grants):
+    def attempt():
+        words = [*hosts[3].enter, *AS_ETCD, *shlex.split(command)]
+        return subprocess.run(words, input=stdin, capture_output=True, text=True, timeout=TIMEOUT, check=False)
+
+    refused = attempt()
+    advice = re.findall("^  (etcdctl .*)", refused.stderr, re.MULTILINE)
+    assert refused.returncode != 0 and "permission denied" in refused.stderr
+    assert advice == [f"etcdctl role grant-permission worker {grant}" for grant in grants], refused.stderr
+
+    hosts[0].run("sh", "-ec", "\n".join(advice))
+    wait_for(lambda: attempt().returncode == 0, "the worker may run the command")
 
 
 def test_another_user_gets_no_certificate_and_a_tip(hosts):

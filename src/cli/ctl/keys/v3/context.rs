@@ -14,6 +14,7 @@ use oxetcd_system::host::stderr;
 use oxetcd_system::net::ConnectError;
 
 use super::failure::{DEADLINE_EXCEEDED, Failure, Outcome, Status};
+use super::grants::{self, Grant};
 use super::print::Printer;
 use super::read_bytes;
 use crate::GlobalOptions;
@@ -49,6 +50,8 @@ pub(super) struct Context {
     pub(super) global: GlobalOptions,
     pub(super) printer: Printer,
     span: Span,
+    /// The rights that the command needs, which a refusal then names.
+    grants: Vec<Grant>,
 }
 
 impl Context {
@@ -57,6 +60,7 @@ impl Context {
             global: global.clone(),
             printer,
             span: Span::Short,
+            grants: Vec::new(),
         }
     }
 
@@ -64,6 +68,13 @@ impl Context {
         Self {
             span,
             ..Self::new(&self.global, self.printer)
+        }
+    }
+
+    pub(super) fn with_grants(&self, grants: Vec<Grant>) -> Self {
+        Self {
+            grants,
+            ..self.with_span(self.span)
         }
     }
 
@@ -105,8 +116,25 @@ impl Context {
             } else {
                 session.sync_v3().await?;
             }
-            work(session).await
+
+            match work(session).await {
+                Err(failure) => Err(Box::pin(self.suggest_grants(session, failure)).await),
+                Ok(()) => Ok(()),
+            }
         })
+    }
+
+    /// Adds the grants that a caller lacks to its refusal. A user who has logged in may have several roles, and gets no hint.
+    async fn suggest_grants(&self, session: &Session, mut failure: Failure) -> Failure {
+        if !failure.is_denied || self.grants.is_empty() || session.has_user() {
+            return failure;
+        }
+
+        if let Some(hint) = grants::suggest(&session.client, &self.grants).await {
+            failure.reason = format!("{}\n{hint}", failure.reason);
+            *failure.own = failure.own.with_note(&hint);
+        }
+        failure
     }
 
     /// Does `work`, which makes its own connections.

@@ -205,6 +205,7 @@ async fn call_all<'e, C: Call>(
             status,
             reason: String::new(),
             may_lack_quorum: last.may_lack_quorum,
+            is_denied: false,
         })
     });
     (responses, outcome)

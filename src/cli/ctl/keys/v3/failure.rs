@@ -30,6 +30,8 @@ pub(super) struct Failure {
     pub(super) reason: String,
     /// Whether a member has timed out, or has no leader.
     pub(super) may_lack_quorum: bool,
+    /// Whether the caller may not use the keys.
+    pub(super) is_denied: bool,
 }
 
 pub(super) type Outcome<T = ()> = Result<T, Failure>;
@@ -79,6 +81,7 @@ impl From<Exit> for Failure {
             reason: exit.reason().to_owned(),
             own: Box::new(exit),
             may_lack_quorum: false,
+            is_denied: false,
         }
     }
 }
@@ -93,6 +96,7 @@ impl From<v3::Error> for Failure {
         Self {
             reason,
             may_lack_quorum: is_timeout(&error) || error.may_lack_quorum(),
+            is_denied: error.is_permission_denied(),
             ..Exit::from(error).into()
         }
     }

@@ -1,5 +1,6 @@
 //! `etcdctl v3 put`, `get`, `del` and `compact`.
 
+use bytes::Bytes;
 use clap::builder::PossibleValuesParser;
 use clap::{Arg, ArgMatches, Command, value_parser};
 
@@ -9,6 +10,7 @@ use oxetcd_base::proto::{
 };
 
 use super::failure::{Failure, Status};
+use super::grants::Grant;
 use super::print::Format;
 use super::{
     Context, Outcome, bytes_arg, describe, hints, number_arg, parse_lease, range_args, read_bytes,
@@ -99,6 +101,7 @@ pub(super) fn put(context: &Context, matches: &ArgMatches) -> Outcome {
         return put_as_change(context, matches, request);
     }
 
+    let context = context.with_grants(vec![Grant::write(&request.key, &Bytes::new())]);
     context.run(async |session| {
         if matches.get_flag("secret") {
             mark_secret(session, Api::V3, &String::from_utf8_lossy(&request.key)).await?;
@@ -245,6 +248,8 @@ pub(super) fn get(context: &Context, matches: &ArgMatches) -> Outcome {
     if printer.omits_keys && printer.format != Format::Simple {
         return Err(Status::BadArguments.usage("--print-value-only needs --write-out=simple"));
     }
+
+    let context = context.with_grants(vec![Grant::read(&request.key, &request.range_end)]);
     context.run(async |session| {
         let response = session.client.call(&request).await?;
         printer.print(&response)?;
@@ -280,6 +285,7 @@ pub(super) fn to_delete(matches: &ArgMatches) -> DeleteRangeRequest {
 pub(super) fn del(context: &Context, matches: &ArgMatches) -> Outcome {
     context.refuse_empty_key(matches)?;
     let request = to_delete(matches);
+    let context = context.with_grants(vec![Grant::write(&request.key, &request.range_end)]);
     context.run(async |session| context.printer.print(&session.client.call(&request).await?))
 }
 

@@ -30,6 +30,7 @@ use oxetcd_fleet::report::{HOLDING, Level};
 use oxetcd_system::host::stderr;
 
 use super::failure::Failure;
+use super::grants::Grant;
 use super::lease::{RENEWAL_TIMEOUT_MAX, RETRY_AFTER};
 use super::{Context, Outcome, bytes_arg, describe, read_bytes, read_number, ttl_arg};
 use crate::Exit;
@@ -88,14 +89,19 @@ pub(super) fn elect(context: &Context, matches: &ArgMatches) -> Outcome {
     let prefix = read_prefix(matches);
     match read_bytes(matches, "proposal") {
         Some(proposal) => contend(context, &prefix, Some(proposal), SESSION_TTL, &[]),
-        None => context.run(async |session| {
-            let mut signals = Signals::interrupts().map_err(Exit::from)?;
-            tokio::select! {
-                _ = signals.next() => Ok(()),
-                ended = observe(context, &session.client, &prefix) => ended,
-            }
-        }),
+        None => listen(context, &prefix),
     }
+}
+
+fn listen(context: &Context, prefix: &Bytes) -> Outcome {
+    let context = &context.with_grants(vec![Grant::read(prefix, &v3::prefix_end(prefix))]);
+    context.run(async |session| {
+        let mut signals = Signals::interrupts().map_err(Exit::from)?;
+        tokio::select! {
+            _ = signals.next() => Ok(()),
+            ended = observe(context, &session.client, prefix) => ended,
+        }
+    })
 }
 
 fn read_prefix(matches: &ArgMatches) -> Bytes {
@@ -117,6 +123,8 @@ fn contend(
     if is_lock {
         report(&format!("waiting for {name}"));
     }
+
+    let context = &context.with_grants(vec![Grant::write(prefix, &v3::prefix_end(prefix))]);
     context.run(async |session| {
         let (client, mut signals) = (&session.client, Signals::interrupts().map_err(Exit::from)?);
         let grant = LeaseGrantRequest { ttl, id: 0 };
@@ -462,6 +470,7 @@ fn to_outcome(status: ExitStatus) -> Outcome {
             own: Box::new(Exit::plain(code, "")),
             status: code,
             may_lack_quorum: false,
+            is_denied: false,
             reason: status.to_string().replace(':', ""),
         }),
     }

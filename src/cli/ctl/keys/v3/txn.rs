@@ -13,7 +13,7 @@ use oxetcd_base::util::user_file;
 use oxetcd_system::config::argv;
 
 use super::failure::Status;
-use super::{Context, Outcome, describe, kv, parse_lease};
+use super::{Context, Outcome, describe, grants, kv, parse_lease};
 use crate::frame::args;
 use crate::frame::terminal::output;
 
@@ -49,6 +49,8 @@ pub(super) fn run(context: &Context, matches: &ArgMatches) -> Outcome {
         success: input.read_part("success requests (get, put, del):\n", parse)?,
         failure: input.read_part("failure requests (get, put, del):\n", parse)?,
     };
+
+    let context = context.with_grants(grants::list_for_txn(&request));
     context.run(async |session| context.printer.print(&session.client.call(&request).await?))
 }
 

@@ -10,6 +10,7 @@ use oxetcd_system::host::program::explain_error;
 use oxetcd_system::host::stderr;
 
 use super::failure::{Failure, Status};
+use super::grants::Grant;
 use super::print::event_type;
 use super::{Context, Outcome, bytes_arg, number_arg, range_args, read_number, read_range};
 use crate::Exit;
@@ -52,6 +53,7 @@ pub(super) fn run(context: &Context, matches: &ArgMatches) -> Outcome {
         );
     }
     let (key, range_end) = read_range(matches);
+    let context = &context.with_grants(vec![Grant::read(&key, &range_end)]);
     let request = WatchCreateRequest {
         key,
         range_end,

@@ -1,6 +1,7 @@
 """Hosts with another etcd: one whose user owns /etc/etcd, and one that is too old to be replaced. Needs root."""
 
 import json
+import signal
 from pathlib import Path
 
 import pytest
@@ -8,12 +9,16 @@ from fixture.manual import ROOT, guide_block
 from fixture.namespaces import NamespaceHost, enter_private_network
 from fixture.processes import run, wait_for
 
-SEPARATE = Path(ROOT, "packaging/client/separate-directory")
+SCRIPTS = [Path(ROOT, "packaging", name) for name in ("client/separate-directory", "libexec/check-directory")]
+SEPARATE = "/usr/libexec/oxetcd-client/separate-directory"
 GENERATOR = Path(ROOT, "units/system-generators/oxetcd")
 OTHER_ETCD = Path(ROOT, "packaging/libexec/other-etcd")
 NEEDRESTART = Path(ROOT, "packaging/etc/needrestart.conf")
 
 UNITS = [f"{name}.service" for name in ("etcd", "etcd-reboot", "etcd-hooks", "etcd-hook@a", "etcd-announce@a", "nginx")]
+
+CHECKED = ["[Unit]", "Requires=etcd-directory-check.service", "After=etcd-directory-check.service"]
+SEPARATED = ["[Service]", "EnvironmentFile=", "EnvironmentFile=-/etc/oxetcd/announce.d/%i.conf"]
 
 GIVE_TO_ETCD = "mkdir -p /etc/etcd; chown etcd: /etc/etcd; chmod 0700 /etc/etcd"
 ANNOUNCER_OF_ETCD = "mkdir -p /etc/etcd/announce.d; echo ETCD_ANNOUNCE_VALUE=up >/etc/etcd/announce.d/web.conf; chown -R etcd: /etc/etcd"
@@ -32,6 +37,8 @@ def host(programs, processes):
         host = NamespaceHost(processes, programs, "host")
         host.run("rm", "-rf", "/etc/oxetcd")
         host.enter += ["env", "-u", "ETCDCTL_CONFIG"]
+        host.run("mount", "-t", "tmpfs", "none", "/usr/libexec")
+        host.run("install", "-D", "-t", "/usr/libexec/oxetcd-client", *SCRIPTS)
         yield host
 
 
@@ -117,14 +124,94 @@ def test_the_converter_writes_nothing_that_would_not_run(host, put):
     start_hooks(host, put, "one")
 
 
-def test_announcers_read_only_the_directory_that_is_in_use(host):
-    host.run(GENERATOR, "/run/generated")
-    assert not (host.root / "run/generated").exists()
+def test_a_later_owner_gets_no_hook_run(host, put):
+    host.run("mkdir", "/etc/etcd")
+    host.run("etcdctl", "hook", "convert", "/etc/confd")
+    hooks = start_hooks(host, put, "one")
 
-    host.run("mkdir", "/etc/oxetcd")
+    # The new directory links to a file of root, so only the owner of /etc/etcd tells it from the operator's.
+    (host.root / "run/foreign.yaml").write_text(json.dumps({"api": "v3", "key": "/a", "initial": True, "command": "touch /run/foreign"}))
+    (host.root / "run/hooks.d").mkdir(0o755)
+    (host.root / "run/hooks.d/foreign.yaml").symlink_to("/run/foreign.yaml")
+    host.run("sh", "-ec", GIVE_TO_ETCD)
+    host.run("runuser", "-u", "etcd", "--", "sh", "-ec", "cd /etc/etcd; mv hooks.d old; ln -s /run/hooks.d hooks.d")
+
+    hooks.send_signal(signal.SIGHUP)
+    wait_for(lambda: "in /etc/oxetcd instead" in host.processes.read_log("hooks"), "the directory is refused")
+    assert not (host.root / "run/foreign").exists()
+
+
+def test_root_refuses_a_client_conf_that_another_user_can_replace(host, put):
+    put("one")
+    get = ["etcdctl", "v3", "get", "/a"]
+    host.run("sh", "-ec", "mkdir /etc/etcd; echo 'peers = \"127.0.0.1:2479\"' >/etc/etcd/client.conf")
+    assert host.run(*get) == "/a\none\n"
+
+    host.run("sh", "-ec", GIVE_TO_ETCD)
+    assert "in /etc/oxetcd instead" in run(*host.enter, *get, status=1)
+    assert host.run("runuser", "-u", "etcd", "--", "env", "--chdir=/", "/run/programs/etcdctl", *get[1:]) == "/a\none\n"
+
+
+def test_the_default_api_is_read_from_the_directory_that_is_in_use(host, put):
+    command = ["etcdctl", "--endpoints=127.0.0.1:2479", "put", "a", "b"]
+    host.run("sh", "-ec", "mkdir /etc/etcd /etc/oxetcd; echo 3 >/etc/etcd/default-api")
+    assert "export ETCDCTL_API=3" in run(*host.enter, *command, status=1)
+
+    host.run("mv", "/etc/etcd/default-api", "/etc/oxetcd")
+    assert host.run(*command) == "OK\n"
+
+
+def test_a_cloud_config_writes_nothing_that_would_not_be_read(programs, folder):
+    root, document = folder / "root", folder / "document.yaml"
+    (root / "etc/oxetcd").mkdir(parents=True)
+    apply = [programs / "etcd-cloudinit", "--root", root, "--from-file", document]
+
+    document.write_text("#cloud-config\ncoreos:\n  hooks:\n    - {name: a, key: /a, command: 'true'}\n")
+    assert "/etc/etcd/hooks.d/a.yaml: nothing reads it while /etc/oxetcd exists" in run(*apply, status=1)
+    assert not (root / "etc/etcd").exists()
+
+    document.write_text("#cloud-config\ncoreos:\n  announce:\n    - {unit: web.service, value: up, check: 'true'}\n")
+    run(*apply)
+    drop_ins = [file.read_text() for file in root.glob("*/systemd/system/etcd-announce@web.service.d/*")]
+    assert drop_ins and all("-/etc/oxetcd/announce.d/%i.conf" in text and "/etc/etcd/" not in text for text in drop_ins)
+
+
+def test_a_hook_writes_nothing_that_would_not_be_read(host, put):
+    hook = {"api": "v3", "key": "/a", "templates": [{"dest": "/etc/etcd/hooks.d/b.yaml", "inline": "{{ get('/a') }}"}]}
+    host.run("mkdir", "-p", "/etc/oxetcd/hooks.d", "/etc/etcd/hooks.d")
+    (host.root / "etc/oxetcd/hooks.d/a.yaml").write_text(json.dumps(hook))
+    put("one")
+
+    host.processes.start("hooks", *host.enter, "etcdctl", "--endpoints=127.0.0.1:2479", "hook", "run", "--all")
+    wait_for(lambda: "nothing reads it while /etc/oxetcd exists" in read_status(host), "the hook fails")
+    assert list((host.root / "etc/etcd/hooks.d").iterdir()) == []
+
+
+@pytest.mark.parametrize(("package", "setup", "expected"), [
+    ("oxetcd", "mkdir /etc/etcd", []),
+    ("oxetcd", GIVE_TO_ETCD, CHECKED),
+    ("oxetcd-client", "mkdir /etc/etcd", CHECKED),
+    ("oxetcd", f"{GIVE_TO_ETCD}; mkdir /etc/oxetcd", SEPARATED),
+    ("oxetcd-client", "mkdir /etc/oxetcd", SEPARATED),
+])
+def test_announcers_read_only_a_directory_of_root(host, package, setup, expected):
+    host.run("sh", "-ec", f"cd /usr/libexec; mv oxetcd-client scripts; mv scripts {package}; {setup}")
     host.run(GENERATOR, "/run/generated")
-    [drop_in] = (host.root / "run/generated/etcd-announce@.service.d").iterdir()
-    assert drop_in.read_text().split() == ["[Service]", "EnvironmentFile=", "EnvironmentFile=-/etc/oxetcd/announce.d/%i.conf"]
+    drop_ins = (host.root / "run").glob("generated/etcd-announce@.service.d/*")
+    assert [line for file in drop_ins for line in file.read_text().splitlines()] == expected
+
+
+@pytest.mark.parametrize(("setup", "status"), [
+    ("true", 0),
+    ("mkdir /etc/etcd", 0),
+    ("install -d -g etcd -m 0750 /etc/etcd", 0),
+    ("install -d -g etcd -m 0770 /etc/etcd", 1),
+    (GIVE_TO_ETCD, 1),
+])
+def test_the_check_passes_only_while_root_controls_the_directory(host, setup, status):
+    host.run("sh", "-ec", setup)
+    said = run(*host.enter, "/usr/libexec/oxetcd-client/check-directory", status=status)
+    assert ("/etc/oxetcd" in said) == bool(status)
 
 
 @pytest.mark.parametrize(("package", "exempt"), [
@@ -133,7 +220,7 @@ def test_announcers_read_only_the_directory_that_is_in_use(host):
     ("removed", []),
 ])
 def test_needrestart_leaves_the_units_of_the_installed_package_alone(host, package, exempt):
-    host.run("sh", "-ec", f"mount -t tmpfs none /usr/libexec; mkdir /usr/libexec/{package}")
+    host.run("sh", "-ec", f"rm -r /usr/libexec/oxetcd-client; mkdir /usr/libexec/{package}")
     script = 'do shift; die $@ if $@; for my $unit (@ARGV) { print "$unit\\n" if grep { $unit =~ $_ } keys %{$nrconf{override_rc}} }'
     assert host.run("perl", "-e", script, NEEDRESTART, *UNITS).split() == exempt
 

@@ -311,7 +311,14 @@ scenario_client_foreign_later() {
   client_give_to_etcd
   says "$(host_run h1 'oxetcdctl hook status 2>&1 || true')" 'no hook will start again.*/etc/oxetcd'
 
+  # No announcer starts with that user's variables, although systemd has not been reloaded since.
+  succeeds 'systemd-run --unit web sleep infinity; mkdir -p /etc/etcd/announce.d
+    printf "%s\n" ETCD_ANNOUNCE_VALUE=up ETCD_ANNOUNCE_API=v3 >/etc/etcd/announce.d/web.conf'
+  is_refused 'systemctl start etcd-announce@web' 'dependency'
+  is failed print_property h1 etcd-directory-check ActiveState
+
   guide h1 install/separate >/dev/null
   within 30 client_is_up_to_date
   client_check_follows 10.0.3.1:80
+  succeeds 'systemctl stop web; systemctl reset-failed etcd-directory-check'
 }

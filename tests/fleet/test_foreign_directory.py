@@ -241,3 +241,24 @@ def test_only_the_data_of_an_etcd_before_3_4_stops_the_installation(host, versio
 
     said = run(*host.enter, OTHER_ETCD, "too-old", status=0 if is_refused else 1)
     assert ("the data of etcd 3.3.25," in said) == is_refused
+
+
+@pytest.mark.parametrize(("version", "is_stopped"), [("3.3.25+dfsg-7ubuntu0.22.04.2", False), ("3.4.23-4+b4", True)])
+def test_dpkg_refuses_before_it_stops_an_etcd_before_3_4(folder, version, is_stopped):
+    root = folder / "root"
+    (root / "var/lib/dpkg").mkdir(parents=True)
+
+    def install(name, fields, status):
+        control = folder / name / "DEBIAN/control"
+        control.parent.mkdir(0o755, parents=True)
+        control.write_text("\n".join([f"Package: {name}", *fields, "Architecture: all", "Maintainer: T <t@example.com>", "Description: t\n"]))
+        control.with_name("prerm").write_text(f"#!/bin/sh\ntouch {folder}/stopped\n")
+        control.with_name("prerm").chmod(0o755)
+        run("dpkg-deb", "--build", folder / name)
+        run("dpkg", f"--root={root}", "--force-script-chrootless", "--log=/dev/null", "-i", folder / f"{name}.deb", status=status)
+
+    lines = Path(ROOT, "packaging/debian/control").read_text().splitlines()
+    relations = [line for line in lines if line.startswith(("Breaks:", "Conflicts:", "Replaces:"))]
+    install("etcd-server", [f"Version: {version}"], 0)
+    install("oxetcd", ["Version: 1", *relations], 0 if is_stopped else 1)
+    assert (folder / "stopped").exists() == is_stopped

@@ -40,7 +40,7 @@ case_first_boot() {
   is "127.0.0.1:2379 127.0.0.1:4001 127.0.0.1:7001" print_listeners h1
   is "etcd-cloudinit.service etcd.service" \
     host_run h1 "systemctl list-unit-files --no-legend --state=enabled 'etcd*' | cut -d' ' -f1 | xargs"
-  is "" dpkg-deb -f "$SYSTEM_DEB" Breaks
+  is "etcd-server (<< 3.4~)" dpkg-deb -f "$SYSTEM_DEB" Breaks
   is "" dpkg-deb -f "$SYSTEM_DEB" Provides
 
   host_run h1 'systemctl enable --now --quiet etcd-backup.timer && dpkg -r oxetcd' >/dev/null

@@ -330,6 +330,7 @@ case_old_etcd() { # optional
 
   before=$(print_property h1 etcd InvocationID)
   is_refused 'DEBIAN_FRONTEND=noninteractive apt-get install -y ./oxetcd_*.deb' 'From etcd 3.3'
+  is_refused 'dpkg -i oxetcd_*.deb' 'breaks etcd-server'
   is_active h1 etcd
   is "$before" print_property h1 etcd InvocationID
   is "" host_run h1 'dpkg --audit; find /etc/dpkg/dpkg.cfg.d -name "oxetcd*"'

@@ -200,3 +200,19 @@ def test_a_proxy_without_http2_serves_v2_and_is_named_for_v3(programs, processes
     machine = Proxied(programs, processes, has_http2=False)
     assert machine.ctl("lock", "/job", "--", "echo", "locked") == "locked\n"
     assert "does not serve the v3 API over gRPC" in run(*machine.command("v3", "get", "a"), status=4)
+
+
+def test_a_v3_hook_behind_a_proxy_without_http2_fails_and_keeps_its_file(programs, processes):
+    machine = Proxied(programs, processes, has_http2=False)
+    host = HookHost(programs, processes, "n1", f"unix://{machine.host.socket}", "v3")
+    host.put("first")
+    host.configure().start().wait_for("up to date", "first")
+    host.kill()
+    host.put("second")
+
+    host.etcdctl = [programs / "etcdctl", "--no-sync", "-C", machine.endpoints, *machine.trust]
+    reason = "does not serve the v3 API over gRPC"
+    host.start().wait_for("failing", "first", reason)
+    assert reason in host.read_log()
+    assert reason in host.hook("check", "--dir", host.hook_file.parent, status=1)
+    assert (host.read(), host.count("begins", "first"), host.count("begins", "second")) == ("first", 1, 0)

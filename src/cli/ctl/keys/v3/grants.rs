@@ -108,7 +108,9 @@ pub(super) async fn suggest(client: &Client, grants: &[Grant]) -> Option<String>
         for grant in grants {
             if grant.may_write || !grant.is_readable(client).await {
                 let arguments = grant.to_arguments()?;
-                commands.push(format!("  etcdctl role grant-permission {role} {arguments}"));
+                commands.push(format!(
+                    "  etcdctl role grant-permission {role} {arguments}"
+                ));
             }
         }
         if commands.is_empty() {

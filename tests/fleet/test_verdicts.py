@@ -83,16 +83,17 @@ def test_all_views_of_a_halt_use_the_same_words(programs, processes):
     assert f"halted, since change {change} failed on {canary.name}" in status and "index" not in status.lower()
 
     ci.wait_for_report(canary, "rolled back")
-    for host, word in (canary, "rolled back"), (other, "not changed"):
+    for host, word, state in (canary, "rolled back", "failed"), (other, "not changed", "waiting"):
         assert f"\n{host.name}: {word}" in said
         assert re.search(rf"^{host.name} +{word} ", status, re.MULTILINE), status
         assert re.search(rf"^{host.name} .* app: {word}", ci.member.ctl("host", "list"), re.MULTILINE)
         assert host.hook("status").startswith(f"1 {word} (")
         [service] = ci.fetch("/v2/fleet/services")["services"]
-        assert {entry["name"]: entry["state"] for entry in service["hosts"]}[host.name] == word
+        assert {entry["name"]: (entry["label"], entry["state"]) for entry in service["hosts"]}[host.name] == (word, state)
 
     # Programs still read the documented names.
     assert other.read_status()["status"] == "halted"
+    assert [host["lacksRule"] for host in ci.read_rollout()["hosts"]] == [False, False]
 
 
 @pytest.mark.parametrize(("api", "write"), [("v2", ["set"]), ("v3", ["v3", "put"])])

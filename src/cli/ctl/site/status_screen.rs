@@ -170,7 +170,7 @@ fn to_row(service: &ListedService) -> [String; 5] {
 fn format_hosts(service: &ListedService) -> String {
     let mut by_state = BTreeMap::<&str, Vec<&ServiceHost>>::new();
     for host in &service.hosts {
-        by_state.entry(&host.state).or_default().push(host);
+        by_state.entry(host.name_state()).or_default().push(host);
     }
 
     let groups = by_state
@@ -254,6 +254,7 @@ mod tests {
         let hosts = [1, 2, 3, 4, 5].map(|number| ServiceHost {
             name: format!("h{number}"),
             state: "healthy".to_owned(),
+            label: None,
             level: Level::Ok,
             is_primary: number == 2,
         });

@@ -165,6 +165,9 @@ pub struct ListedHost {
     /// Whether an operator has drained the host.
     #[serde(default)]
     pub is_drained: bool,
+    /// Always false, because every host that a member serves sends its hook's settings. Scripts may read it.
+    #[serde(default)]
+    pub lacks_rule: bool,
     #[serde(default)]
     pub is_proven: bool,
     #[serde(default)]

@@ -61,10 +61,12 @@ fn use_site_names(site: &str, finding: &mut Finding) {
 
 fn list_service(service: &ServiceFacts, level: Level) -> ListedService {
     let hosts = service.hosts.iter().map(|(name, host)| {
-        let (state, level) = describe_host(host);
+        let (state, level) = describe_condition(host.rate());
+        let label = find_label(host).filter(|label| *label != state);
         ServiceHost {
             name: name.clone(),
             state: state.to_owned(),
+            label: label.map(String::from),
             level,
             is_primary: host.is_primary(),
         }
@@ -115,18 +117,13 @@ fn name_state(service: &ServiceFacts) -> &'static str {
     }
 }
 
-/// Names the state of a host. One that lacks a change gets the same word as in its rollout.
-fn describe_host(host: &HostFacts) -> (&'static str, Level) {
+/// Returns the word that a rollout has for the host, if the host lacks a change.
+fn find_label(host: &HostFacts) -> Option<&'static str> {
+    let hook = host.hook.as_ref()?;
     let condition = host.rate();
-    let (state, level) = describe_condition(condition);
 
     let lacks_change = matches!(condition, Condition::Failed | Condition::Waiting);
-    match &host.hook {
-        Some(hook) if lacks_change && host.rate_hook() == Some(condition) => {
-            (hook.stage.name(hook.phase), level)
-        }
-        Some(_) | None => (state, level),
-    }
+    (lacks_change && host.rate_hook() == Some(condition)).then(|| hook.stage.name(hook.phase))
 }
 
 fn describe_condition(condition: Condition) -> (&'static str, Level) {

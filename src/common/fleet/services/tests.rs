@@ -88,13 +88,35 @@ fn to_row(service: ServiceFacts) -> String {
     let listed = summarize(&[service]).services.remove(0);
     format!(
         "{} {}/{} {}",
-        listed.state, listed.healthy, listed.expected, listed.hosts[0].state
+        listed.state, listed.healthy, listed.expected, listed.hosts[0].name_state()
     )
 }
 
 fn list_commands(view: &ServiceView) -> Vec<&str> {
     let advice = view.findings[0].advice.iter();
     advice.map(|advice| advice.command.as_str()).collect()
+}
+
+#[test]
+fn programs_read_a_coarser_state_than_people_see() {
+    for (stage, phase, state, label) in [
+        (HookStage::Failed, None, "failed", None),
+        (HookStage::Failed, Some(Phase::RolledBack), "failed", Some("rolled back")),
+        (HookStage::Unable, None, "failed", Some("cannot begin")),
+        (HookStage::Halted, None, "waiting", Some("not changed")),
+    ] {
+        let mut service = shop(|_| {});
+        for host in service.hosts.values_mut() {
+            host.hook = Some(HookState {
+                phase,
+                ..hook(stage, 11)
+            });
+        }
+
+        let view = summarize(&[service]);
+        let host = &view.services[0].hosts[0];
+        assert_eq!((host.state.as_str(), host.label.as_deref()), (state, label));
+    }
 }
 
 #[test]

@@ -33,6 +33,9 @@ pub struct ListedService {
 pub struct ServiceHost {
     pub name: String,
     pub state: String,
+    /// The word that people see instead of `state`, such as `rolled back` for a host that has `failed`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub label: Option<String>,
     pub level: Level,
     /// Whether the check `primary` passes on this host.
     #[serde(default, rename = "isPrimary", skip_serializing_if = "Not::not")]
@@ -78,6 +81,11 @@ impl ServiceHost {
     /// The state of a reporting host whose instance is stopped or unhealthy outside a turn.
     pub const DOWN: &str = "down";
     pub const UNCONFIRMED: &str = "unconfirmed";
+
+    /// Returns the word for the host's state in any text for people.
+    pub fn name_state(&self) -> &str {
+        self.label.as_deref().unwrap_or(&self.state)
+    }
 }
 
 impl Version {

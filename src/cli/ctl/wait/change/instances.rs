@@ -119,12 +119,10 @@ fn add_advice(mut lines: Vec<String>, down: &[(&str, &str)]) -> String {
 fn list_warnings(view: &ServiceView) -> Vec<String> {
     let mut faults = BTreeMap::<_, Vec<&str>>::new();
     for service in &view.services {
-        for ServiceHost {
-            name, state, level, ..
-        } in &service.hosts
-        {
-            if *level != Level::Ok && state != ServiceHost::DOWN {
-                faults.entry((name, state)).or_default().push(&service.name);
+        for host in &service.hosts {
+            if host.level != Level::Ok && host.state != ServiceHost::DOWN {
+                let fault = (&host.name, host.name_state());
+                faults.entry(fault).or_default().push(&service.name);
             }
         }
     }

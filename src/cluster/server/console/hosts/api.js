@@ -82,7 +82,7 @@ import { identifyMarks } from '../secrets.js';
  * @property {number} healthy
  * @property {number} expected
  * @property {{change: number, commit: string | null} | null} applied
- * @property {{name: string, state: string, level: Level, isPrimary?: boolean}[]} hosts
+ * @property {{name: string, state: string, label?: string, level: Level, isPrimary?: boolean}[]} hosts
  * @typedef {{services: string[], level: Level, text: string, output: string | null, advice: {purpose: string, command: string}[]}} Finding
  * @typedef {{services: Service[], findings: Finding[]}} ServiceView
  */

@@ -91,7 +91,7 @@ function createHosts(hosts) {
   const shown = sortByLevel(hosts).filter((host, position) => position < HOSTS_MAX || host.isPrimary);
   const marks = shown.map((host) => {
     const link = element('a', { href: toHash({ list: 'services', host: host.name }) }, labelHost(host.name));
-    return createMark(toMarkLevel(host), link, `${host.isPrimary ? ' (primary)' : ''} ${host.state}`);
+    return createMark(toMarkLevel(host), link, `${host.isPrimary ? ' (primary)' : ''} ${host.label ?? host.state}`);
   });
   const omitted = hosts.length - marks.length;
   return element('div', { class: 'instances' }, ...marks, omitted > 0 ? `and ${formatCount(omitted)} more` : null);

@@ -279,6 +279,7 @@ impl World {
                     is_primary: false,
                     name: HOSTS[host].to_owned(),
                     state: ServiceHost::DOWN.to_owned(),
+                    label: None,
                     level: Level::Problem,
                 }],
             });

@@ -205,3 +205,36 @@ def test_the_report_brings_the_output_back_after_a_restart(programs, processes):
     fleet.start_member(member).wait_until_served()
     assert SECRET in wait_for(lambda: read_halt(member.as_root(), key)["output"], "the worker has reported")
     assert read_halt(worker.as_root(), key)["output"] is None
+
+
+@pytest.mark.parametrize("audience", [None, "readers"])
+@pytest.mark.parametrize("kind", ["state", "event"])
+def test_without_access_control_only_an_administrator_reads_the_output(programs, processes, kind, audience):
+    member = Fleet(programs, processes, 1, logging=()).members[0].start().wait_until_served()
+    host = HookHost(programs, processes, member.label, f"unix://{member.socket}")
+    settings = {"command": 'echo "uses $PASSWORD"; [ ! -e broken ]', "environment": {"PASSWORD": SECRET}, "show_output": audience}
+    paths = [f"/v2/fleet/failures?host={member.label}", "/v2/fleet/services"]
+    if kind == "event":
+        settings |= {"templates": None, "wait": None, "on_failure": None, "recursive": True}
+    else:
+        settings |= {"rollout": {"at-once": 1}}
+        paths.append("/v2/rollouts")
+
+    host.put("good")
+    host.configure(**settings).start().wait_for("up to date", "good" if kind == "state" else None)
+    host.flag("broken")
+    host.put("bad")
+
+    requests = [("GET", path) for path in paths]
+    if kind == "event":
+        requests.append(("POST", "/v2/fleet/events", {"keys": ["/config/app/value"], "write": {"after": 0, "index": 2**40}}))
+    for arguments in requests:
+        wait_for(lambda arguments=arguments: SECRET in request(member.as_guest(), *arguments)[1], f"{arguments} has the output")
+
+        # The header of a proxy marks a caller on another host.
+        status, body = request(member.as_guest(), *arguments, headers={"X-Forwarded-For": "10.0.0.9"})
+        assert status == 200 and "exit 1" in body, body
+        if audience is None:
+            assert SECRET not in body, arguments
+        elif "/v2/fleet/services" not in arguments:
+            assert SECRET in body, arguments

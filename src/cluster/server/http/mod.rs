@@ -409,8 +409,9 @@ impl ApiState {
     ) -> Result<Principal, Reply> {
         let need = route.need(request.method());
         let rules = self.service.rules();
-        // Without access control, keys are open to everyone, but the history of administration is not.
-        let is_open = !rules.enabled && route != Route::History(HistoryRoute::List);
+        // Without access control, keys are open to everyone, but the history of administration and the
+        // output of hooks are not.
+        let is_open = !rules.enabled && route != Route::History(HistoryRoute::List) && !route.shows_output();
         if need.map_or(is_open, |need| need == Need::Nothing) {
             return Ok(Principal::Anonymous);
         }
@@ -428,6 +429,10 @@ impl ApiState {
         let identify =
             auth::caller::identify(listener, source, headers, &rules, &self.service.passwords);
         let mut caller = Box::pin(identify).await;
+        if !rules.enabled && route.shows_output() {
+            // Refuse nobody, not even a revoked host, because the rest of the response is open.
+            return Ok(caller.unwrap_or(Principal::Anonymous));
+        }
         if matches!(
             (port, &caller),
             (Port::Client | Port::Peer(_), Ok(Principal::Anonymous))

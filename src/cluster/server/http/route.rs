@@ -264,6 +264,18 @@ pub(super) fn peer(path: &str) -> Option<Route<'_>> {
 }
 
 impl Route<'_> {
+    /// Returns whether the response can have the output of a hook's command.
+    pub(super) fn shows_output(self) -> bool {
+        matches!(
+            self,
+            Self::Activity
+                | Self::Events
+                | Self::Failures
+                | Self::Records(RecordRoute::List | RecordRoute::Query)
+                | Self::Site(SiteRoute::Services)
+        )
+    }
+
     /// Returns the permission that this method needs; `None` if the handler decides.
     pub(super) fn need(self, method: &Method) -> Option<Need> {
         let reads = matches!(*method, Method::GET | Method::HEAD);

@@ -101,7 +101,7 @@ impl Service {
     }
 
     /// Withholds the output of the successful runs for plain writes, for which nobody has waited. A host
-    /// reports these too, and without access control any client could collect them.
+    /// reports these too, and a reader could otherwise collect them.
     ///
     /// The output for a repeated value stays, because a wait repeats a value with a plain write.
     async fn withhold_unawaited(&self, hooks: &mut [EventResult], api: Api, index: u64) {

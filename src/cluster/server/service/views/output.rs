@@ -20,7 +20,7 @@ use oxetcd_store::Store;
 
 use super::output_rights::{OutputReader, OutputSource, mask_secrets, to_group};
 use crate::service::Service;
-use crate::service::rollouts::rollout_rights::{identify_sender, may_read_drains, to_trust};
+use crate::service::rollouts::rollout_rights::{identify_sender, to_trust};
 
 const JOURNAL_WITHHELD: &str =
     "-- without access control, the journal is shown only with `show-output: readers` --";
@@ -162,7 +162,7 @@ async fn add_output(
     // Anybody can have recorded an unproven halt, with the name of another site's host.
     let is_for_applier = halt.is_proven && reader.gets_failure(store, &source);
 
-    if may_read_drains(store, reader.caller) || output.is_for_readers || is_for_applier {
+    if reader.is_administrator(store) || output.is_for_readers || is_for_applier {
         halt.output = Some(text);
     } else {
         halt.is_output_withheld = true;
@@ -172,8 +172,8 @@ async fn add_output(
 /// Returns the output of a hook's failed step, followed by the lines from the systemd journal.
 /// Returns `None` if both are empty.
 pub(super) fn to_text(store: &Store, group: &Group, output: &StepOutput) -> Option<String> {
-    // Without access control, every caller passes the check for root. The systemd journal would
-    // then be public, so show it only if the hook opts in with `show-output: readers`.
+    // Without access control, every local user of a member is an administrator. Those users may
+    // not read the systemd journal, so show it only if the hook opts in with `show-output: readers`.
     let shows_journal = store.access().enabled || output.is_for_readers;
     let journal = if shows_journal || output.journal.is_empty() {
         &output.journal

@@ -1,7 +1,7 @@
 //! Decides who may read the output of a hook's commands, which can quote a secret.
 
 use oxetcd_base::access::ranges::Permission;
-use oxetcd_base::access::{Principal, site_layout as layout};
+use oxetcd_base::access::{Need, Principal, site_layout as layout};
 use oxetcd_base::api::Api;
 use oxetcd_fleet::rollout::Group;
 use oxetcd_store::Store;
@@ -28,6 +28,12 @@ pub(super) struct OutputSource<'a> {
 }
 
 impl OutputReader<'_> {
+    /// Returns whether the caller may read the output of any hook. Without access control, other
+    /// clients may read all keys, but an output can have secrets of its host that are in no key.
+    pub(super) fn is_administrator(self, store: &Store) -> bool {
+        store.access().allows(self.caller, Need::ChangeCluster, "")
+    }
+
     /// Returns whether the caller may know what the hook does, apart from its output.
     pub(super) fn may_see_steps(self, store: &Store, source: &OutputSource<'_>) -> bool {
         let may_follow = |key: &String| may_follow(store, self.caller, source.group.api, key);
@@ -36,7 +42,7 @@ impl OutputReader<'_> {
 
     /// Returns whether the caller may read the hook's output, at least if it asks for that.
     pub(super) fn has_permission(self, store: &Store, source: &OutputSource<'_>) -> bool {
-        may_read_drains(store, self.caller)
+        self.is_administrator(store)
             || self.reads_all_keys(store, source)
                 && (source.is_for_readers || self.applies(store, source.group))
     }
@@ -44,7 +50,7 @@ impl OutputReader<'_> {
     /// Returns whether the response has the output of a failed step. Only a site's apply role must ask
     /// for that of a service with secrets, because the logs of its CI jobs are widely read.
     pub(super) fn gets_failure(self, store: &Store, source: &OutputSource<'_>) -> bool {
-        let needs_no_request = may_read_drains(store, self.caller)
+        let needs_no_request = self.is_administrator(store)
             || source.is_for_readers
             || !source.may_have_secrets();
         (self.has_asked || needs_no_request) && self.has_permission(store, source)
@@ -58,7 +64,8 @@ impl OutputReader<'_> {
 
     /// Returns whether the caller may write the definition of a site's service, and so is root on its hosts.
     fn applies(self, store: &Store, group: &Group) -> bool {
-        group.to_site().is_some_and(|site| {
+        let site = group.to_site().filter(|_| store.access().enabled);
+        site.is_some_and(|site| {
             let key = layout::hook_key(site, &group.hook);
             may_use_key(store, self.caller, Permission::Write, Api::V2, &key)
         })

@@ -39,6 +39,21 @@ def test_each_caller_applies_its_own_time(site):
     assert site.list_jobs() == ["first", "short"]
 
 
+def test_a_drained_host_does_not_repeat_the_job_after_a_long_wait(site):
+    (site.folder / "go").touch()
+    site.member.ctl("host", "drain", "n1", "--force")
+    drained = start(site, "drained", within="1")
+    drained.says("this host is drained")
+
+    other = ["with-lock", "/job", "--ignore-drain", "--once-within", "1", "--"]
+    site.run(2, *other, "true")
+    wait_for(lambda: site.start(2, *other, "false").wait(TIMEOUT) == 1, "the job is due for a new start")
+
+    site.member.ctl("host", "resume", "n1")
+    assert drained.wait(TIMEOUT) == 0 and "skipping the job of /job" in drained.log()
+    assert site.list_jobs() == []
+
+
 def test_a_job_that_was_told_to_stop_has_not_succeeded(site):
     stopped = start(site, "stopped", job=f"trap 'exit 0' TERM; {JOB}")
     wait_for(site.list_jobs, "the job runs")

@@ -61,7 +61,7 @@ pub struct Job<'a> {
     pub key: &'a str,
     pub ttl: u64,
     pub words: &'a [OsString],
-    /// The time after a success of the job, on any host, during which it is skipped.
+    /// The time after a success of the job, on any host, during which a start of this process skips it.
     pub once_within: Option<Duration>,
     pub publisher: &'a Publisher,
     pub drain: &'a DrainWatch,
@@ -72,10 +72,11 @@ impl Job<'_> {
     /// the exit code.
     pub async fn run(&self, signals: &mut Signals) -> Result<i32, LockError> {
         let key = self.key;
+        let started = clock::now();
         loop {
             report(&format!("waiting for {key}"));
             publish(self.publisher, key, "waiting", Level::Ok);
-            if let Some(code) = self.run_locked(signals).await? {
+            if let Some(code) = self.run_locked(started, signals).await? {
                 return Ok(code);
             }
 
@@ -96,7 +97,7 @@ impl Job<'_> {
     /// Acquires the lock, runs the command and releases the lock.
     ///
     /// Returns the exit code, or `None` if the host was drained before the command started.
-    async fn run_locked(&self, signals: &mut Signals) -> Result<Option<i32>, LockError> {
+    async fn run_locked(&self, started: Duration, signals: &mut Signals) -> Result<Option<i32>, LockError> {
         let key = self.key;
         let mut creating = pin!(QueueNode::create(self.client, key, self.ttl));
         let mut node = tokio::select! {
@@ -121,7 +122,7 @@ impl Job<'_> {
             Ok(true) => {
                 report(&format!("holding {key}"));
                 publish(self.publisher, key, HOLDING, Level::Ok);
-                Box::pin(self.run_if_due(&mut node, signals))
+                Box::pin(self.run_if_due(started, &mut node, signals))
                     .await
                     .map(Some)
             }
@@ -133,9 +134,11 @@ impl Job<'_> {
         result
     }
 
-    /// Runs the command, unless it has succeeded within `once_within`, and returns the exit code.
+    /// Runs the command, unless it has succeeded within `once_within` before `started` or since then.
+    /// Returns the exit code.
     async fn run_if_due(
         &self,
+        started: Duration,
         node: &mut QueueNode<'_>,
         signals: &mut Signals,
     ) -> Result<i32, LockError> {
@@ -148,6 +151,9 @@ impl Job<'_> {
             lost = node.keep() => return Err(lost),
             signal = signals.next() => return Ok(CODE_SIGNALLED + signal as i32),
         };
+
+        // Do not let a wait for the lock or for the end of a drain make the job due again.
+        let period = period + clock::now().saturating_sub(started);
         if let Some(latest) = latest.filter(|latest| latest.age < period) {
             let (host, seconds) = (escape_controls(&latest.host), latest.age.as_secs());
             stderr::line(format_args!(

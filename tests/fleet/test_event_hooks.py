@@ -108,6 +108,24 @@ def test_a_failed_event_is_retried_and_then_stays_failing(start_host, api):
     assert "no failed change" in host.hook("retry", "app", status=1)
 
 
+@pytest.mark.parametrize("api", ["v2", "v3"])
+def test_a_requested_retry_does_not_wait_for_other_keys(start_host, api):
+    host = start_host(api=api, concurrency=2, command='case $ETCD_WATCH_KEY in */slow) touch busy; sleep 600;; esac\n' + COMMAND, timeout="20m")
+    flag = host.flag("fail-a")
+    host.put("1", "a")
+    wait_for(lambda: "giving up" in host.read_log(), "the retries end", timeout=RETRIES_TIMEOUT)
+
+    host.put("1", "slow")
+    wait_for((host.folder / "busy").exists, "the hook is busy")
+    flag.unlink()
+    host.hook("retry", "app")
+    wait_for_handled(host, "set a")
+
+    host.put("1", "b")
+    wait_for_handled(host, "set a", "set b")
+    assert (host.folder / "value-a").read_text() == "1"
+
+
 def test_a_retry_keeps_the_order_of_a_keys_changes(start_host):
     host = start_host()
     flag = host.flag("fail-a")

@@ -138,6 +138,8 @@ struct Entry {
     age: u64,
     covered: Covered,
     is_started: bool,
+    /// Whether the last run has ended, so that the entry only waits for [`Queue::settle`].
+    is_completed: bool,
     failures: u32,
     /// The time at which the first of the covered changes was queued.
     since: Instant,
@@ -188,6 +190,12 @@ impl Queue {
         queue.is_some_and(|queue| queue.entries.len() > 1)
     }
 
+    /// Returns whether the command is running for `key`, or is yet to run for it.
+    pub(super) fn is_pending(&self, key: &str) -> bool {
+        let latest = self.by_key.get(key).and_then(|queue| queue.entries.back());
+        latest.is_some_and(|entry| !entry.is_completed)
+    }
+
     /// Queues a change. With debouncing, it replaces the previous change of the same key, unless
     /// the command has started for that change.
     pub(crate) fn push(&mut self, item: Item, now: Instant) {
@@ -221,6 +229,7 @@ impl Queue {
                     replaced: Vec::new(),
                 },
                 is_started: false,
+                is_completed: false,
                 failures: 0,
                 since: now,
                 not_before: now + debounce,
@@ -338,6 +347,7 @@ impl Queue {
                 (Completion::Failed(entry.covered.clone()), is_failing)
             }
         };
+        entry.is_completed = !matches!(completion, Completion::Retry(_));
 
         let bytes = queue.bytes;
         self.account(key, bytes, is_failing);

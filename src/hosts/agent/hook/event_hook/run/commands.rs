@@ -1,7 +1,7 @@
 //! Starts the command for a change, and acts on its result.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use tokio::task::JoinError;
 
@@ -16,15 +16,11 @@ use crate::hook::event_hook::ledger::{KeyUpdate, Version};
 use crate::hook::event_hook::queue::{Attempt, Completion, Covered, Job};
 use crate::hook::event_hook::state;
 use crate::hook::plan::OnFailure;
-use crate::hook::plan::state::RETRY;
 use crate::hook::process::command::{self, Input, Outcome};
 use crate::hook::process::environment;
 use crate::hook::status::skips::SkipCause;
 use crate::hook::status::tail::OutputTail;
 use crate::hook::status::{self, Failing};
-
-/// The interval at which a failing hook looks for corrections, and for the file that `hook retry` creates.
-const RETRY_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The end of one run of the command.
 pub(super) struct Ended {
@@ -285,30 +281,6 @@ impl Run {
             keys: vec![self.plan.subject.key.clone()],
             output,
         }
-    }
-
-    /// Returns the time at which to look for corrections and for a request of `hook retry`, if a key is failing.
-    pub(super) fn find_retry_check(&self) -> Option<Instant> {
-        let is_due = self.failing_keys.count() > 0 && self.plan.state.is_some();
-        is_due.then(|| self.retry_checked_at + RETRY_CHECK_INTERVAL)
-    }
-
-    /// Runs the command again for the failing keys, if `hook retry` has asked for that.
-    pub(super) fn check_retry_request(&mut self) {
-        self.retry_checked_at = Instant::now();
-        let marker = self
-            .plan
-            .state
-            .as_ref()
-            .map(|state| state.with_extension(RETRY));
-        if marker.is_none_or(|marker| std::fs::remove_file(marker).is_err()) {
-            return;
-        }
-
-        self.print("retrying the failed changes, as requested");
-        self.queue.retry_now(Instant::now());
-        self.is_audited = false;
-        self.needs_audit = true;
     }
 
     pub(super) fn note_skip(&self, cause: SkipCause) {

@@ -8,6 +8,7 @@ mod commands;
 mod corrections;
 mod listings;
 mod results;
+mod retries;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
@@ -27,6 +28,7 @@ use oxetcd_hookfile::schema::directory::PrintLine;
 use oxetcd_template::watched::v3::Warnings;
 
 use self::commands::Ended;
+use self::retries::RetryRead;
 use super::catch_up;
 use super::changes::Batch;
 use super::failures::FailingKeys;
@@ -90,6 +92,7 @@ struct Run {
     corrections: JoinSet<Vec<Arc<Change>>>,
     /// The time at which the hook has last looked for a request of `hook retry`.
     retry_checked_at: Instant,
+    retry_read: Option<RetryRead>,
     /// The code to exit with. Once it is set, no more commands start.
     exit_code: Option<u8>,
     /// Whether the hook read all its keys just before starting the current watch. If so, it need
@@ -158,6 +161,7 @@ pub(crate) async fn run(
         failing_keys,
         corrections: JoinSet::new(),
         retry_checked_at: Instant::now(),
+        retry_read: None,
         exit_code: None,
         has_listed: false,
         needs_audit: false,
@@ -258,6 +262,7 @@ impl Run {
                     self.check_retry_request();
                     self.seek_corrections();
                 }
+                listing = retries::finish_read(self.retry_read.as_mut()) => self.enqueue_retries(listing),
                 Some(found) = self.corrections.join_next() => {
                     self.apply_corrections(&found.unwrap_or_default());
                 }
@@ -303,12 +308,13 @@ impl Run {
         self.exit_code.is_none()
             && self.backlog.is_empty()
             && self.queue.has_room()
+            && self.retry_read.is_none()
             && !self.may_audit()
     }
 
     /// Returns whether all received changes are handled and the watch is not shutting down.
     fn is_idle(&self) -> bool {
-        self.exit_code.is_none() && self.backlog.is_empty() && self.queue.is_empty()
+        self.exit_code.is_none() && self.backlog.is_empty() && self.queue.is_empty() && self.retry_read.is_none()
     }
 
     /// Returns whether the hook's list of known keys is empty, apart from the watched directory

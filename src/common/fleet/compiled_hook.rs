@@ -6,14 +6,14 @@ use serde_json::Value;
 pub const UNIT_SETTING: &str = "unit";
 
 /// Returns whether any host announces the service with this compiled hook.
-pub fn has_announcer(hook: &Value) -> bool {
+fn has_announcer(hook: &Value) -> bool {
     let targets = hook["targets"].as_array().into_iter().flatten();
     targets
         .chain([hook])
         .any(|settings| settings["site"][UNIT_SETTING].is_string())
 }
 
-/// Does the same as [`has_announcer`] for the stored text of a hook. Invalid JSON has no announcer.
+/// Returns whether any host announces the service with this stored hook. Invalid JSON has no announcer.
 pub fn text_has_announcer(hook: &str) -> bool {
     serde_json::from_str(hook).is_ok_and(|hook| has_announcer(&hook))
 }

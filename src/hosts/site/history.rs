@@ -11,7 +11,7 @@ use crate::settings::{HEALTH, Kind, PATH, SERVICE, Shape};
 /// `None` if `json` is no such hook.
 pub fn describe_hook(site: &str, service: &str, json: &[u8]) -> Option<BTreeSet<(String, String)>> {
     let mut hook: Value = serde_json::from_slice(json).ok()?;
-    migrate::drop_announcer_item(&mut hook, site, service);
+    migrate::clear_announcer_template(&mut hook, site, service);
 
     let mut facts = BTreeSet::new();
     for entry in hook["targets"].as_array()? {

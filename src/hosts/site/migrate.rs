@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use oxetcd_base::access::site_layout as layout;
-use oxetcd_fleet::compiled_hook::has_announcer;
 use oxetcd_fleet::history::ByteString;
 
 use crate::compile::Compiled;
-use crate::compile::hook::escape_for_yaml;
+use crate::compile::hook::{escape_for_yaml, to_announcer_path};
 
 type Keys = BTreeMap<String, ByteString>;
 
@@ -55,35 +54,34 @@ pub(crate) fn spare_unchanged(compiled: &Compiled, stored: &Keys, keys: &mut Key
 fn convert_hook(stored: &ByteString, site: &str, service: &str) -> String {
     match serde_json::from_slice(stored) {
         Ok(mut hook) => {
-            drop_announcer_item(&mut hook, site, service);
+            clear_announcer_template(&mut hook, site, service);
             escape_for_yaml(&hook.to_string())
         }
         Err(_) => stored.to_text().to_string(),
     }
 }
 
-/// Drops the template of the announcer's unit, which releases up to 0.8.0 have added to the `files`
-/// of each service with a unit.
-pub(crate) fn drop_announcer_item(hook: &mut Value, site: &str, service: &str) {
-    if !has_announcer(hook) {
-        return;
-    }
-
-    let unit = layout::announcer_unit(site, service);
-    let path = format!("{}/{unit}", layout::UNIT_DIRECTORY);
-    let drop_item = |settings: &mut Value| {
-        if let Some(Value::Array(files)) = settings.get_mut("files") {
-            files.retain(|item| item["dest"] != path);
+/// Leaves only the path in the announcer's item of `files`, where releases up to 0.8.0 have stored a
+/// template of its unit.
+pub(crate) fn clear_announcer_template(hook: &mut Value, site: &str, service: &str) {
+    let path = to_announcer_path(site, service);
+    let clear = |settings: &mut Value| {
+        if let Some(Value::Array(files)) = settings.get_mut("files")
+            && let Some(item) = files.last_mut()
+            && item["dest"] == path
+            && item["inline"].is_string()
+        {
+            *item = json!({"dest": path});
         }
     };
 
-    drop_item(hook);
+    clear(hook);
     let shared = hook["files"].clone();
     let Some(Value::Array(targets)) = hook.get_mut("targets") else {
         return;
     };
     for target in targets {
-        drop_item(target);
+        clear(target);
         // A target has its own `files` only if they differ, and the template may have been the only difference.
         if let Value::Object(settings) = target {
             settings.retain(|name, value| name != "files" || *value != shared);
@@ -155,6 +153,14 @@ mod tests {
             }
             assert_eq!(keys, expected, "{settings} {version}");
         }
+    }
+
+    #[test]
+    fn a_member_of_0_8_0_finds_the_announcer_of_a_new_hook() {
+        // Such a member searches the hook's text for the name of the announcer's unit.
+        let compiled = compile_shop("", "one");
+        let text = compiled.keys[HOOK].to_text();
+        assert!(text.contains("etcd-announce@production.shop.service"));
     }
 
     #[test]

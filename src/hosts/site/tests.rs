@@ -89,8 +89,10 @@ fn the_hooks_of_the_example_never_change() {
     ] {
         let key = format!("/sites/production/hooks/{name}");
         let mut frozen: Value = serde_json::from_str(frozen).expect("the file is JSON");
-        // The last item is the template of the announcer, which only stored hooks have.
-        frozen["files"].as_array_mut().expect("a list").pop();
+        // The last item is that of the announcer, whose template only stored hooks have.
+        let files = frozen["files"].as_array_mut().expect("a list");
+        let announcer = files.last_mut().and_then(Value::as_object_mut);
+        announcer.expect("an item").retain(|name, _| name == "dest");
         assert_eq!(
             String::from_utf8_lossy(&compiled.keys[&key]),
             frozen.to_string()

@@ -10,7 +10,6 @@ use oxetcd_base::yaml::node::{Node, Value};
 use super::announcer::Announcer;
 use super::field::{Expected, as_integer, expected, require};
 use super::health;
-use super::migrate;
 use super::probe::{PrimaryProbe, Probe};
 use super::site_keys::read_settings;
 use super::template::{self, optional};
@@ -146,7 +145,8 @@ fn merge_target(hook: &mut Node, targets: &Node, target: Option<&str>) -> Result
     Ok(())
 }
 
-/// Takes the default modes out of `files`.
+/// Takes the default modes out of `files`. Drops the announcer's item, because a host derives that
+/// unit from the hook's settings.
 fn extract_from_files(hook: &mut Node, settings: &mut SiteSettings) -> Result<(), Expected> {
     let Value::Map(pairs) = &mut hook.value else {
         return Ok(());
@@ -156,8 +156,8 @@ fn extract_from_files(hook: &mut Node, settings: &mut SiteSettings) -> Result<()
         let (Some("files"), Value::List(items)) = (key.scalar(), &mut files.value) else {
             continue;
         };
-        if let Some(announcer) = &settings.announcer {
-            migrate::drop_announcer_item(items, announcer);
+        if let Some(path) = settings.announcer.as_ref().map(Announcer::to_path) {
+            items.retain(|item| item.get("dest").and_then(Node::scalar) != path.to_str());
         }
 
         for item in items {

@@ -202,7 +202,18 @@ fn build_files(site: &str, resolved: &Resolved<'_>, values: &Values<'_>) -> Vec<
         let HeaderFile { dest, key } = HeaderFile::new(site, service.name, header);
         items.push(json!({"dest": dest, "source-key": key, "syntax": "ansible", "mode": "0600"}));
     }
+
+    // A member of 0.8.0 expects instances of a service only if its hook names the announcer. Hosts
+    // drop this item.
+    if values.unit().is_some() {
+        items.push(json!({"dest": to_announcer_path(site, service.name)}));
+    }
     items
+}
+
+pub(crate) fn to_announcer_path(site: &str, service: &str) -> String {
+    let unit = layout::announcer_unit(site, service);
+    format!("{}/{unit}", layout::UNIT_DIRECTORY)
 }
 
 fn to_number(canonical: &str) -> Value {

@@ -11,7 +11,7 @@ import termios
 from contextlib import suppress
 
 import pytest
-from fixture.fleet import write_private
+from fixture.fleet import request, write_private
 from fixture.keys_file import PREFIX
 from fixture.pipeline import Pipeline
 from fixture.processes import TIMEOUT, run, wait_for
@@ -106,6 +106,36 @@ def test_a_hook_without_turns_has_the_same_verdicts(programs, processes, api, wr
     assert ci.ctl(*write, f"{PREFIX}/misspelt", "1", "--wait").endswith(" is stored, but no file has changed.\n")
     assert ci.ctl(*write, KEY, "x" * 41, "--wait").endswith(f"{KEY} has the new value on w1.\n")
     assert ci.ctl(*write, KEY, "bad", GUARD, status=FAILED).endswith(f"{KEY} has its earlier value again on w1.\n")
+
+
+def test_a_slow_host_without_turns_is_not_shown_as_changing_after_the_undo(programs, processes):
+    ci = Pipeline(programs, processes)
+    _, slow = [ci.add_host(name, rollout=None) for name in ("w1", "w2")]
+    hold = slow.flag("hold-bad")
+
+    job = ci.start_job(value="bad")
+    slow.wait_for_count("begins", "bad")
+    wait_for(ci.list_undone, "the change is undone")
+    hold.unlink()
+
+    lines = job.finish(FAILED).splitlines()
+    assert lines[-1].endswith("again on both hosts."), lines
+    assert [line for line in lines if "w2: " in line and "[" not in line] == []
+
+
+def test_a_failed_change_has_the_present_state_of_a_host_without_turns(programs, processes):
+    ci = Pipeline(programs, processes)
+    _, slow = [ci.add_host(name, rollout=None) for name in ("w1", "w2")]
+    hold = slow.flag("hold-bad")
+    ci.ctl("set", KEY, "bad", "--wait", status=FAILED)
+    query = {"api": "v2", "prefixes": [PREFIX], "change": find_last_change(ci)}
+
+    def list_stages():
+        progress = json.loads(request(ci.member.as_root(), "POST", "/v2/rollouts/progress", query)[1])
+        return [hook["stage"] for hook in progress["hooks"]]
+
+    hold.unlink()
+    wait_for(lambda: list_stages() == ["failed", "failed"], "both hosts have failed")
 
 
 def test_a_verdict_has_no_secret(programs, processes):

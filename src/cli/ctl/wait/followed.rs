@@ -361,6 +361,10 @@ impl FollowedChange {
         }
 
         let mut others = self.list_final_steps();
+        for hook in self.progress.hooks.iter().filter(|hook| self.is_overtaken(hook)) {
+            others.retain(|line| *line.group != hook.group || line.host != hook.host);
+        }
+
         let mut entries = Vec::new();
         for (position, hook) in self.progress.hooks.iter().filter(is_cause).enumerate() {
             // The reason for a refused file is too long for the line of its host.
@@ -380,6 +384,13 @@ impl FollowedChange {
 
         entries.extend(others.into_iter().map(|line| (line, Vec::new())));
         merge_lines(&self.overview, entries)
+    }
+
+    /// Returns whether the undo has reached a hook without turns before its result for the change was
+    /// known. The verdict then says what its host runs.
+    fn is_overtaken(&self, hook: &HookResult) -> bool {
+        let is_unfinished = matches!(hook.stage, HookStage::Waiting | HookStage::Changing);
+        self.is_undone_by_cluster() && hook.phase.is_none() && is_unfinished
     }
 
     /// Removes the lines of a failure that were printed during the wait. A failed rollback or a

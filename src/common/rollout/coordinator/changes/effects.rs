@@ -4,7 +4,7 @@
 //! These facts decide no outcome, so they are in no record. Each query takes them from the reports.
 
 use oxetcd_fleet::rollout::history::{ChangeHistory, KeyChange};
-use oxetcd_fleet::rollout::{ChangeProgress, HookResult, HookStage, Phase};
+use oxetcd_fleet::rollout::{ChangeOutcome, ChangeProgress, HookResult, HookStage, Phase};
 
 use super::hooks::{FleetHooks, KnownHook};
 
@@ -14,9 +14,20 @@ pub(super) fn add_effects(
     change: &KeyChange,
     progress: &mut ChangeProgress,
 ) {
+    let has_failed = matches!(progress.outcome, Some(ChangeOutcome::Failed { .. }));
+
     for result in &mut progress.hooks {
         let (group, host) = (result.group.clone(), result.host.clone());
         let hook = fleet.find(&group, &host);
+
+        // The record has the stages at the first failure, but hosts without turns go on after that.
+        if has_failed && result.phase.is_none() && result.stage.is_pending() {
+            let scope = hook.scope();
+            let mut later = history.list_changes(change.id);
+            if !later.any(|other| other.is_watched_by(&scope)) {
+                *result = hook.rate(change.since);
+            }
+        }
         result.phase = hook.find_phase(result, change.since);
 
         if result.stage != HookStage::Applied || group.to_site().is_some() {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use oxetcd_fleet::report::{ListedActivity, TimedStep, is_control};
+use oxetcd_fleet::report::{ListedActivity, TimedStep, TurnStep, is_control};
 use oxetcd_fleet::rollout::Group;
 
 /// The time after which a log gets another line about the same step, or about the wait as a whole.
@@ -157,18 +157,17 @@ fn describe_ended(hook: &ListedActivity, step: &TimedStep) -> String {
 
 fn name_step(hook: &ListedActivity, step: &TimedStep) -> String {
     let remark = if step.is_rollback { " (rollback)" } else { "" };
-    format!(
-        "{}: {}: {}{remark}",
-        hook.host,
-        hook.group.hook,
+    // The setting is `health` in a site's service, and `verify` in any other hook.
+    let name = if step.step == TurnStep::Health && hook.group.to_site().is_none() {
+        "verify"
+    } else {
         step.step.name()
-    )
+    };
+    format!("{}: {}: {name}{remark}", hook.host, hook.group.hook)
 }
 
 #[cfg(test)]
 mod tests {
-    use oxetcd_fleet::report::TurnStep;
-
     use super::*;
 
     const NO_LINES: [&str; 0] = [];
@@ -231,6 +230,15 @@ mod tests {
             ["w1: shop: prepare took 28.0 s"]
         );
         assert_eq!(board.take_log_lines(at(30)), NO_LINES);
+    }
+
+    #[test]
+    fn a_step_has_the_name_of_its_setting() {
+        let mut hook = report(&[(TurnStep::Health, 0)], None).remove(0);
+        assert_eq!(name_step(&hook, &hook.steps[0]), "w1: shop: health");
+
+        hook.group.key = "/config/shop".to_owned();
+        assert_eq!(name_step(&hook, &hook.steps[0]), "w1: shop: verify");
     }
 
     #[test]

@@ -144,6 +144,7 @@ def test_an_explicit_setting_drops_a_failed_event(start_host, setting):
     host.flag("fail-a")
     host.put("1", "a")
     host.wait_for("failing", None)
+    assert 'oxetcd_hook_failing{hook="app"} 1' in host.hook("metrics")
 
     host.put("2", "b")
     host.wait_for("up to date", None)

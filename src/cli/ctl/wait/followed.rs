@@ -361,7 +361,12 @@ impl FollowedChange {
         }
 
         let mut others = self.list_final_steps();
-        for hook in self.progress.hooks.iter().filter(|hook| self.is_overtaken(hook)) {
+        for hook in self
+            .progress
+            .hooks
+            .iter()
+            .filter(|hook| self.is_overtaken(hook))
+        {
             others.retain(|line| *line.group != hook.group || line.host != hook.host);
         }
 

@@ -411,7 +411,8 @@ impl ApiState {
         let rules = self.service.rules();
         // Without access control, keys are open to everyone, but the history of administration and the
         // output of hooks are not.
-        let is_open = !rules.enabled && route != Route::History(HistoryRoute::List) && !route.shows_output();
+        let is_open =
+            !rules.enabled && route != Route::History(HistoryRoute::List) && !route.shows_output();
         if need.map_or(is_open, |need| need == Need::Nothing) {
             return Ok(Principal::Anonymous);
         }

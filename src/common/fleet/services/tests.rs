@@ -88,7 +88,10 @@ fn to_row(service: ServiceFacts) -> String {
     let listed = summarize(&[service]).services.remove(0);
     format!(
         "{} {}/{} {}",
-        listed.state, listed.healthy, listed.expected, listed.hosts[0].name_state()
+        listed.state,
+        listed.healthy,
+        listed.expected,
+        listed.hosts[0].name_state()
     )
 }
 
@@ -101,7 +104,12 @@ fn list_commands(view: &ServiceView) -> Vec<&str> {
 fn programs_read_a_coarser_state_than_people_see() {
     for (stage, phase, state, label) in [
         (HookStage::Failed, None, "failed", None),
-        (HookStage::Failed, Some(Phase::RolledBack), "failed", Some("rolled back")),
+        (
+            HookStage::Failed,
+            Some(Phase::RolledBack),
+            "failed",
+            Some("rolled back"),
+        ),
         (HookStage::Unable, None, "failed", Some("cannot begin")),
         (HookStage::Halted, None, "waiting", Some("not changed")),
     ] {

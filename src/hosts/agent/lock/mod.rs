@@ -97,7 +97,11 @@ impl Job<'_> {
     /// Acquires the lock, runs the command and releases the lock.
     ///
     /// Returns the exit code, or `None` if the host was drained before the command started.
-    async fn run_locked(&self, started: Duration, signals: &mut Signals) -> Result<Option<i32>, LockError> {
+    async fn run_locked(
+        &self,
+        started: Duration,
+        signals: &mut Signals,
+    ) -> Result<Option<i32>, LockError> {
         let key = self.key;
         let mut creating = pin!(QueueNode::create(self.client, key, self.ttl));
         let mut node = tokio::select! {

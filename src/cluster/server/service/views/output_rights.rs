@@ -50,9 +50,8 @@ impl OutputReader<'_> {
     /// Returns whether the response has the output of a failed step. Only a site's apply role must ask
     /// for that of a service with secrets, because the logs of its CI jobs are widely read.
     pub(super) fn gets_failure(self, store: &Store, source: &OutputSource<'_>) -> bool {
-        let needs_no_request = self.is_administrator(store)
-            || source.is_for_readers
-            || !source.may_have_secrets();
+        let needs_no_request =
+            self.is_administrator(store) || source.is_for_readers || !source.may_have_secrets();
         (self.has_asked || needs_no_request) && self.has_permission(store, source)
     }
 

@@ -314,7 +314,10 @@ impl Run {
 
     /// Returns whether all received changes are handled and the watch is not shutting down.
     fn is_idle(&self) -> bool {
-        self.exit_code.is_none() && self.backlog.is_empty() && self.queue.is_empty() && self.retry_read.is_none()
+        self.exit_code.is_none()
+            && self.backlog.is_empty()
+            && self.queue.is_empty()
+            && self.retry_read.is_none()
     }
 
     /// Returns whether the hook's list of known keys is empty, apart from the watched directory

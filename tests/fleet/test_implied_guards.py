@@ -236,15 +236,40 @@ def test_a_hook_that_gains_an_implied_rollback_keeps_the_files_of_its_failing_ch
 
     earlier = len(host.read_journal())
     configure(host).start()
-    rollout.wait_for_halt()
-    assert (len(host.read_journal()), host.read()) == (earlier, "wrong\nnone")
+    host.wait_for_count("begins", "wrong", host.count("begins", "wrong") + 2)
+    assert (rollout.read()["halt"], host.read()) == (None, "wrong\nnone")
 
     # The rollback of the next failure restores the files that were in use, and not their backups.
-    tries = host.count("begins", "wrong")
     host.put("wronger")
-    host.wait_for_count("begins", "wrong", tries + 1)
+    host.wait_for_count("begins", "wronger")
+    wait_for(lambda: host.read_journal()[-1][2] == "wrong", "the rollback runs the command")
     assert {value for _, _, value in host.read_journal()[earlier:]} == {"wronger", "wrong"}
     assert host.read() == "wrong\nnone"
+
+
+@pytest.mark.parametrize("guard", [{}, {"verify": None, "verify_timeout": None}])
+def test_a_hook_that_is_failing_when_it_gains_turns_halts_nothing_and_recovers_by_itself(rollout, guard):
+    rollout.admin.put("first")
+    obstacles = [host.flag("fail-second") for host in rollout.hosts[:2]]
+    for host in rollout.hosts:
+        configure(host, rollout=False, on_failure="continue", **guard).start().wait_for("up to date", "first\nnone")
+
+    rollout.admin.put("second")
+    for host, condition in zip(rollout.hosts, ["failing", "failing", "up to date"]):
+        host.wait_for(condition, "second\nnone")
+        host.kill()
+
+    for host in rollout.hosts:
+        configure(host).start()
+    for host in rollout.hosts[:2]:
+        host.wait_for_count("fails", "second", host.count("fails", "second") + 2)
+    assert not rollout.read()["halt"]
+
+    for obstacle in obstacles:
+        obstacle.unlink()
+    for host in rollout.hosts:
+        host.wait_for("up to date", "second\nnone")
+    rollout.wait_until_applied("second\nnone")
 
 
 def test_without_turns_a_failed_command_is_tried_again_after_its_rollback(rollout):

@@ -85,6 +85,10 @@ impl View {
     /// cluster.
     pub const NONE: &str = "none";
 
+    /// The placeholder for the keys of a change that began before its hook took turns. It matches no
+    /// real keys.
+    pub const UNKNOWN: &str = "unknown";
+
     /// Returns the placeholder for a host that has applied no keys from this cluster. Its index is
     /// 0, so reporting it neither completes a rollout nor ends a halt.
     pub fn none() -> Self {
@@ -94,6 +98,11 @@ impl View {
             content,
             ..Self::default()
         }
+    }
+
+    /// Returns whether this is the version of a change that began before its hook took turns.
+    pub fn predates_turns(&self) -> bool {
+        self.state == Self::UNKNOWN
     }
 
     /// Builds [`View::state`] from two digests of the watched keys, one computed without

@@ -290,6 +290,11 @@ fn assign_blame(
         return Blame::Nobody;
     }
 
+    // All hosts got these keys before the hook took turns, so a halt would protect none of them.
+    if view.predates_turns() {
+        return Blame::Host(SetAside::WasDown);
+    }
+
     let runs_elsewhere = rollout
         .others(host)
         .any(|(_, other)| other.has_passed_with(view));

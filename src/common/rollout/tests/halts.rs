@@ -220,3 +220,12 @@ fn a_repair_without_a_turn_does_not_end_the_halt_for_a_lost_service() {
     site.pass("a", 2);
     assert!(site.is_halted());
 }
+
+#[test]
+fn a_failure_from_before_the_turns_halts_nothing_and_holds_up_no_host() {
+    let mut site = Site::new("");
+    site.pass("b", (5, "x"));
+    site.report_failure("a", (5, View::UNKNOWN), Phase::Failed);
+    assert!(!site.is_halted());
+    assert_eq!(site.ask("b", (6, "y")), "ok");
+}

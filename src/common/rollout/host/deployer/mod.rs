@@ -186,6 +186,12 @@ impl Deployer {
         self.update_target();
     }
 
+    /// Takes over a change that has installed the files of `view`, but has saved no progress because
+    /// the hook had no guard then. Call this before [`Self::observe`].
+    pub fn inherit(&mut self, view: View) {
+        self.machine.inherit(view);
+    }
+
     /// Stops applying keys, because the cluster was replaced by one that lacks them.
     pub fn hold(&mut self) {
         self.is_held = true;

@@ -153,6 +153,8 @@ pub enum TrialOutcome {
 pub struct Machine {
     options: Options,
     target: Option<Target>,
+    /// The real version of the keys, while `target` continues a change from before the hook took turns.
+    inherited: Option<View>,
     progress: Progress,
     /// The progress that is stored on disk, or `None` if a failed write has left it unknown.
     saved: Option<Progress>,
@@ -237,9 +239,6 @@ impl Progress {
     }
 }
 
-/// The digest that stands for keys of which no digest was saved. It matches no real keys.
-const UNKNOWN_KEYS: &str = "unknown";
-
 impl Machine {
     /// Creates the state machine, resuming from the progress that the hook last saved to disk.
     pub(crate) fn new(options: Options, saved: Progress) -> Self {
@@ -256,8 +255,8 @@ impl Machine {
             Progress::Changing(attempt) | Progress::Failed { attempt, .. } => {
                 let state = &mut attempt.view.state;
                 if options.at_once.is_some() && state.is_empty() {
-                    UNKNOWN_KEYS.clone_into(state);
-                } else if options.at_once.is_none() && state == UNKNOWN_KEYS {
+                    View::UNKNOWN.clone_into(state);
+                } else if options.at_once.is_none() && state == View::UNKNOWN {
                     state.clear();
                 }
             }
@@ -276,8 +275,9 @@ impl Machine {
     ///
     /// Do not call this while an action is running. `target` also describes the hook's current
     /// files, and would be stale if the action changed them.
-    pub(crate) fn observe(&mut self, target: Target) {
+    pub(crate) fn observe(&mut self, mut target: Target) {
         self.carry_over_rollback(&target.view);
+        self.continue_inherited(&mut target.view);
         if (self.target.as_ref()).is_some_and(|old| !old.view.is_like(&target.view)) {
             self.cancel();
             self.applying = RetryTimer::default();
@@ -322,6 +322,35 @@ impl Machine {
             *is_reported = false;
         } else {
             self.progress = Progress::Settled;
+        }
+    }
+
+    /// Takes over a change that has installed the files of `view` without a turn, and has not passed.
+    pub(crate) fn inherit(&mut self, mut view: View) {
+        if self.progress != Progress::Settled {
+            return;
+        }
+
+        View::UNKNOWN.clone_into(&mut view.state);
+        self.progress = Progress::Changing(Attempt {
+            can_roll_back: false,
+            ..Attempt::to_undo(view)
+        });
+    }
+
+    /// Replaces `wanted` by the version of a change from before the hook took turns, until the keys or
+    /// the files change. The host then keeps retrying that change, and its failures halt no rollout.
+    fn continue_inherited(&mut self, wanted: &mut View) {
+        let Some(attempt) = self.progress.unfinished() else {
+            return;
+        };
+        if !attempt.view.predates_turns() || attempt.can_roll_back {
+            return;
+        }
+
+        let known = self.inherited.get_or_insert_with(|| wanted.clone());
+        if known.has_values_of(wanted) && attempt.view.content == wanted.content {
+            *known = std::mem::replace(wanted, attempt.view.clone());
         }
     }
 

@@ -142,7 +142,10 @@ impl Machine {
         // Report the failure at the index of the latest keys if applying them would fail in the
         // same way. That is so if the values, rendered files and hook settings are unchanged.
         let index = match &self.target {
-            Some(target) if target.view.is_like(view) => target.view.index,
+            Some(target) if target.view.is_like(view) => match &self.inherited {
+                Some(real) if view.predates_turns() => real.index,
+                Some(_) | None => target.view.index,
+            },
             Some(_) | None => view.index,
         };
         Some(HookFailure {

@@ -44,6 +44,22 @@ pub(super) fn start_deployer(applier: &Applier) -> Deployer {
     deployer
 }
 
+/// Returns whether the hook installed the files of `prepared` before it had any guard, and their
+/// command has yet to pass.
+pub(super) fn has_unguarded_change(applier: &Applier, prepared: &Prepared) -> bool {
+    let Applier { plan, record, .. } = applier;
+    let was_guarded = record.progress.is_some() || record.inputs.is_some();
+    let is_unfinished = record.is_command_pending && !record.has_never_passed();
+    if !plan.implied.has_turns || was_guarded || !is_unfinished {
+        return false;
+    }
+
+    prepared.files.as_ref().is_ok_and(|files| {
+        let mut files = files.iter();
+        files.all(|file| record.files.get(&file.dest) == Some(&file.content.to_digest()))
+    })
+}
+
 /// Returns the index of the keys that the hook last applied, according to its state file.
 /// Returns 0 unless that index is known to be valid in the current cluster.
 pub(super) fn find_saved_index(applier: &Applier, prepared: &Prepared) -> u64 {

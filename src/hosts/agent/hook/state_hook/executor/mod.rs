@@ -407,6 +407,14 @@ impl Executor {
             gap: prepared.gap,
         };
 
+        if facts::has_unguarded_change(&self.applier, &prepared) {
+            let index = self.applier.record.index;
+            self.deployer.inherit(View {
+                index,
+                ..view.clone()
+            });
+        }
+
         let has_passed =
             self.find_intact().and_then(|passed| passed.digest.as_ref()) == Some(&prepared.digest);
         let mut comparison = if self.applier.plan.is_guarded() {

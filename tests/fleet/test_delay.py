@@ -44,6 +44,24 @@ def test_a_script_of_plain_writes_causes_one_reload_also_beside_a_heartbeat(prog
     assert list_served(host) == ["first", "second", "v49"]
 
 
+@pytest.mark.parametrize("guard", [{}, {"verify": "true"}])
+def test_an_expiring_key_is_followed_at_once_without_half_of_a_script(programs, processes, guard):
+    member, host = start(programs, processes, "v2", **guard)
+    templates = [{"dest": str(host.file), "inline": "{{ get('/config/app/value') }}-{{ get('/config/app/leader', 'none') }}"}]
+    host.configure(wait=None, on_failure=None, templates=templates, **guard).wait_for("up to date", "first-none")
+
+    # The script runs until the leader is in force, and never rests for the default delay.
+    put(member, KEY, "half")
+    put(member, "/config/app/leader", "n1", ttl=60)
+    while host.read() == "first-none":
+        put(member, KEY, "half")
+        time.sleep(0.05)
+    put(member, KEY, "whole")
+
+    host.wait_for("up to date", "whole-n1")
+    assert list_served(host)[-3:] == ["first-none", "first-n1", "whole-n1"]
+
+
 def test_a_stream_of_expiring_keys_is_followed_once_a_second(programs, processes):
     member, host = start(programs, processes, "v2")
     host.configure(wait=None, on_failure=None, templates=[{"dest": str(host.file), "inline": "{{ get('/config/app/ban', 'first') }}"}])

@@ -58,6 +58,11 @@ pub fn list_called_units(command: &str, is_verb: impl Fn(&str) -> bool) -> Vec<S
         .collect()
 }
 
+/// Returns whether a command restarts a fixed unit, with `systemctl` or `service`.
+pub fn restarts_unit(command: &[String]) -> bool {
+    !list_called_units(&command.join(" "), |verb| verb.ends_with("restart")).is_empty()
+}
+
 /// Returns a line of a script without its comment. A `#` in quotes, or within a word, begins none.
 fn strip_comment(line: &str) -> &str {
     let mut open_quote = None;

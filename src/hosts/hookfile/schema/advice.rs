@@ -3,7 +3,7 @@
 use super::file::{HOST_IN_KEY, Hook};
 use super::odd_key::warn_of_odd_key;
 use super::warnings::SettingWarning;
-use crate::unit_calls::list_called_units;
+use crate::unit_calls::restarts_unit;
 
 /// Returns the warnings about odd keys and fragile commands. Working hooks can have both, so these
 /// warnings never fail a check, even with `--strict`.
@@ -40,9 +40,4 @@ fn warn_of_keys(hook: &Hook) -> Vec<SettingWarning> {
     };
     let texts = keys.filter_map(|key| warn_of_odd_key(key));
     texts.map(to_warning).collect()
-}
-
-/// Returns whether a command restarts a fixed unit, with `systemctl` or `service`.
-fn restarts_unit(command: &[String]) -> bool {
-    !list_called_units(&command.join(" "), |verb| verb.ends_with("restart")).is_empty()
 }

@@ -1,7 +1,7 @@
 //! Runs one state hook, which renders files from keys and runs one command for any number of changes.
 //!
 //! - `run` has the main loop, and `schedule` decides when the hook acts. `whole` asks the cluster
-//!   whether a change may skip the delay.
+//!   whether a change may skip the delay, and `settled` holds back the keys that may not.
 //! - `executor` carries out the tasks of the hook's state machine, such as asking for a turn.
 //! - `revert` repeats `prepare` after a reverted change.
 //! - `once` and `preview` support one-off commands such as `etcdctl hook write`.
@@ -24,5 +24,6 @@ mod revert;
 pub(crate) mod run;
 mod schedule;
 mod service_names;
+mod settled;
 mod warnings;
 mod whole;

@@ -24,7 +24,8 @@ use oxetcd_template::watched::tree::Tree;
 use super::executor::Executor;
 use super::once::lock_gate;
 use super::revert::note_revert;
-use super::schedule::{Schedule, choose_expiring_gap};
+use super::schedule::{DueKeys, Schedule};
+use super::settled::SettledKeys;
 use super::whole::watch_whole_changes;
 use crate::hook::event_hook::run::RunError;
 use crate::hook::install::balancer::Balancer;
@@ -60,6 +61,9 @@ struct Run {
     notify: Rc<Notify>,
     stage: watch::Receiver<Stage>,
     schedule: Schedule,
+    settled: Rc<SettledKeys>,
+    /// Whether the latest rendering has left out writes whose delay has not ended.
+    is_holding_back: Rc<Cell<bool>>,
     lookout: Lookout,
     feed: Rc<Feed>,
     /// The last update that this hook has processed from `feed`, which watches the hook's keys.
@@ -147,7 +151,9 @@ pub(in crate::hook) async fn run(
     };
 
     let mut run = Run {
-        schedule: Schedule::new(plan.hook.wait.unwrap_or_default()),
+        schedule: Schedule::new(plan.hook.wait.unwrap_or_default(), &plan.hook.words),
+        settled: Rc::default(),
+        is_holding_back: Rc::default(),
         lookout: Lookout::start(Some(&plan.name), plan.subjects(), &client, &notify),
         plan: Arc::new(plan),
         client: Arc::clone(&client),
@@ -295,8 +301,8 @@ impl Run {
             // supersede their change in progress.
             let is_wanted = self.plan.is_guarded() || !is_applying;
             let is_idle = !is_stopping && self.work.is_empty() && is_wanted;
-            if is_idle && self.schedule.begin(Instant::now()) {
-                self.start_preparing();
+            if is_idle && let Some(due) = self.schedule.begin(Instant::now()) {
+                self.start_preparing(due);
                 continue;
             }
 
@@ -346,7 +352,7 @@ impl Run {
         Ok(())
     }
 
-    fn start_preparing(&mut self) {
+    fn start_preparing(&mut self, due: DueKeys) {
         self.has_backlog = false;
         let plan = Arc::clone(&self.plan);
         let claimed = self.claim_files();
@@ -371,15 +377,32 @@ impl Run {
             sandbox::prestart();
         }
 
+        let settled = Rc::clone(&self.settled);
+        let is_holding_back = Rc::clone(&self.is_holding_back);
+        let permanent_version = self.seen.permanent_version;
+
         let preparing = async move {
+            // Only a rendering of all keys answers a probe.
+            let probe = if due == DueKeys::All { probe } else { confirmed };
             let keys = if probe == confirmed {
                 feed.snapshot().await?
             } else {
                 feed.read_latest().await?
             };
+
+            let mixed = match due {
+                DueKeys::All => None,
+                DueKeys::Expiring => settled.hold_back(&keys, &feed.state.borrow()),
+            };
+            is_holding_back.set(mixed.is_some());
+            let keys = mixed.unwrap_or(keys);
             let (mut prepared, mut tree) = renderer.render(keys, claimed).await?;
             while wait_for_sources(&plan, &prepared, print).await {
                 (prepared, tree) = renderer.render(feed.snapshot().await?, Ok(())).await?;
+            }
+
+            if plan.hook.wait.is_none() && !is_holding_back.get() {
+                settled.keep(&tree, permanent_version);
             }
 
             prepared.sources = SourceCheck::run(&plan, probe, confirmed);
@@ -430,8 +453,16 @@ impl Run {
     /// Passes the rendered files to the task that applies them. Returns an exit code if a failure
     /// stops the hook.
     fn handle_prepared(&mut self, ended: Result<Option<Prepared>, JoinError>) -> Option<u8> {
+        // A full read can change a permanent key without an event, which would schedule no rendering.
+        if self.is_holding_back.get() && self.schedule.due_at().is_none() {
+            self.schedule.mark_changed(Instant::now());
+        }
+
         match ended {
+            // The pending writes may be what the expiring keys need, so wait for them instead of failing.
+            Ok(Some(prepared)) if prepared.files.is_err() && self.is_holding_back.get() => None,
             Ok(Some(prepared)) => {
+                self.has_backlog |= self.is_holding_back.get();
                 let StatePlan { name, state, .. } = &*self.plan;
                 hold::report(prepared.hold.as_ref(), name, state, &self.notify);
                 self.signature.clone_from(&prepared.signature);
@@ -587,17 +618,20 @@ impl Run {
             self.schedule.mark_unknown(Instant::now());
         } else {
             // A periodic read of idle keys raises only `version`, and leaves the hook up to date.
-            self.has_backlog |= state.permanent_version != self.seen.permanent_version
-                || state.expiring_version != self.seen.expiring_version;
+            let has_permanent = state.permanent_version != self.seen.permanent_version;
+            let has_expiring = state.expiring_version != self.seen.expiring_version;
+            self.has_backlog |= has_permanent || has_expiring;
             self.notify.update(name, |status| {
                 status.is_behind = true;
                 status.has_backlog |= self.has_backlog;
             });
-            self.schedule.mark_changed(Instant::now());
-            if state.expiring_version != self.seen.expiring_version && self.plan.hook.wait.is_none()
-            {
-                let gap = choose_expiring_gap(&self.plan.hook.words);
-                self.schedule.mark_expiring(gap, Instant::now());
+
+            let skips_delay = has_expiring && self.plan.hook.wait.is_none();
+            if skips_delay {
+                self.schedule.mark_expiring(Instant::now());
+            }
+            if has_permanent || !skips_delay {
+                self.schedule.mark_changed(Instant::now());
             }
         }
 

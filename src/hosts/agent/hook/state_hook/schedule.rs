@@ -3,14 +3,14 @@
 //!
 //! An event only marks the hook as changed. The hook acts once nothing has changed for `wait.min`,
 //! or after `wait.max` at the latest. Unless the hook sets `wait`, a whole change and a change of
-//! an expiring key need no such delay. A failed rendering is retried with exponential backoff, until
-//! it succeeds or a new change arrives.
+//! an expiring key need no such delay. An expiring key does not end the delay of other keys. A failed
+//! rendering is retried with exponential backoff, until it succeeds or a new change arrives.
 
 use std::time::{Duration, Instant};
 
 use oxetcd_base::util::backoff::Backoff;
 use oxetcd_hookfile::schema::wait::Wait;
-use oxetcd_hookfile::unit_calls::list_called_units;
+use oxetcd_hookfile::unit_calls::restarts_unit;
 
 /// The delay before the first retry. It doubles with each further retry.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -39,10 +39,20 @@ struct Failed {
     retry_at: Instant,
 }
 
+/// The keys that a rendering takes from the latest snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum DueKeys {
+    All,
+    /// The permanent keys stay as they were last rendered, because their delay has not ended.
+    Expiring,
+}
+
 /// The debounce and retry state that decides when a hook renders next.
 #[derive(Clone, Debug)]
 pub(super) struct Schedule {
     wait: Wait,
+    /// The shortest time between two actions on expiring keys.
+    expiring_gap: Duration,
     changed: Option<Changed>,
     /// The time at which a pending change of an expiring key is due. Further changes do not delay it.
     expiring_due: Option<Instant>,
@@ -52,9 +62,16 @@ pub(super) struct Schedule {
 }
 
 impl Schedule {
-    pub(crate) fn new(wait: Wait) -> Self {
+    pub(crate) fn new(wait: Wait, command: &[String]) -> Self {
+        let expiring_gap = if restarts_unit(command) {
+            RESTARTING_GAP
+        } else {
+            EXPIRING_GAP
+        };
+
         Self {
             wait,
+            expiring_gap,
             changed: None,
             expiring_due: None,
             expiring_begun: None,
@@ -69,11 +86,11 @@ impl Schedule {
         self.changed = Some(Changed { first, due });
     }
 
-    /// Records a change of an expiring key. The hook acts at once, but at most once in each `gap`.
-    pub(super) fn mark_expiring(&mut self, gap: Duration, now: Instant) {
+    /// Records a change of an expiring key. The hook acts at once, but at most once in each gap.
+    pub(super) fn mark_expiring(&mut self, now: Instant) {
         let due = self
             .expiring_begun
-            .map_or(now, |begun| now.max(begun + gap));
+            .map_or(now, |begun| now.max(begun + self.expiring_gap));
         self.expiring_due.get_or_insert(due);
     }
 
@@ -103,24 +120,31 @@ impl Schedule {
 
     /// Returns the time of the next attempt; none if there is nothing to do.
     pub(crate) fn due_at(&self) -> Option<Instant> {
-        let changed = self.changed.map(|changed| changed.due);
-        let retry = self.failed.as_ref().map(|failed| failed.retry_at);
-        [changed, self.expiring_due, retry]
-            .into_iter()
-            .flatten()
-            .min()
+        let times = [self.find_full_due(), self.expiring_due];
+        times.into_iter().flatten().min()
     }
 
-    /// Returns whether the hook is due to render. If so, also resets the debounce state.
-    pub(crate) fn begin(&mut self, now: Instant) -> bool {
-        let is_due = self.due_at().is_some_and(|due| due <= now);
-        if is_due {
-            self.changed = None;
-            if self.expiring_due.take().is_some() {
-                self.expiring_begun = Some(now);
-            }
+    /// Returns the time of the next attempt with all keys. A retry does not end the delay of a change.
+    fn find_full_due(&self) -> Option<Instant> {
+        let changed = self.changed.map(|changed| changed.due);
+        changed.or(self.failed.as_ref().map(|failed| failed.retry_at))
+    }
+
+    /// Returns the keys that are due to be rendered, if any, and resets their debounce state.
+    pub(super) fn begin(&mut self, now: Instant) -> Option<DueKeys> {
+        if self.due_at()? > now {
+            return None;
         }
-        is_due
+
+        if self.expiring_due.take().is_some() {
+            self.expiring_begun = Some(now);
+        }
+        if self.find_full_due().is_none_or(|due| due > now) {
+            return Some(DueKeys::Expiring);
+        }
+
+        self.changed = None;
+        Some(DueKeys::All)
     }
 
     /// Records a successful attempt, which cancels any pending retry.
@@ -143,16 +167,6 @@ impl Schedule {
     }
 }
 
-/// Returns the shortest time between two actions on expiring keys, for a hook with this command.
-pub(super) fn choose_expiring_gap(command: &[String]) -> Duration {
-    let restarted = list_called_units(&command.join(" "), |verb| verb.ends_with("restart"));
-    if restarted.is_empty() {
-        EXPIRING_GAP
-    } else {
-        RESTARTING_GAP
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -164,7 +178,7 @@ mod tests {
             min: 2 * SECOND,
             max: 7 * SECOND,
         };
-        (Schedule::new(wait), Instant::now())
+        (Schedule::new(wait, &[]), Instant::now())
     }
 
     #[test]
@@ -175,9 +189,9 @@ mod tests {
             schedule.mark_changed(begin + Duration::from_millis(index));
         }
         let last = begin + Duration::from_millis(999);
-        assert!(!schedule.begin(last + SECOND));
+        assert_eq!(schedule.begin(last + SECOND), None);
         assert_eq!(schedule.due_at(), Some(last + 2 * SECOND));
-        assert!(schedule.begin(last + 2 * SECOND));
+        assert_eq!(schedule.begin(last + 2 * SECOND), Some(DueKeys::All));
         assert_eq!(schedule.due_at(), None);
     }
 
@@ -185,7 +199,7 @@ mod tests {
     fn constant_changes_wait_no_longer_than_the_maximum() {
         let (mut schedule, begin) = schedule();
         let mut now = begin;
-        while !schedule.begin(now) {
+        while schedule.begin(now).is_none() {
             schedule.mark_changed(now);
             now += SECOND;
         }
@@ -198,10 +212,10 @@ mod tests {
         let mut actions = Vec::new();
         for millis in (0..2500).step_by(50) {
             let now = begin + Duration::from_millis(millis);
-            schedule.mark_expiring(SECOND, now);
+            schedule.mark_expiring(now);
             // A plain write beside them delays no action.
             schedule.mark_changed(now);
-            if schedule.begin(now) {
+            if schedule.begin(now).is_some() {
                 actions.push(millis);
             }
         }
@@ -210,11 +224,23 @@ mod tests {
     }
 
     #[test]
+    fn neither_an_expiring_key_nor_a_retry_ends_the_delay_of_plain_writes() {
+        let (mut schedule, begin) = schedule();
+        schedule.fail("a", begin);
+        schedule.mark_changed(begin);
+        schedule.mark_expiring(begin);
+
+        assert_eq!(schedule.begin(begin), Some(DueKeys::Expiring));
+        assert_eq!(schedule.begin(begin + SECOND), None);
+        assert_eq!(schedule.begin(begin + 2 * SECOND), Some(DueKeys::All));
+    }
+
+    #[test]
     fn a_whole_change_ends_the_delay_unless_it_is_already_rendered() {
         let (mut schedule, begin) = schedule();
         schedule.mark_changed(begin);
         schedule.mark_whole(begin);
-        assert!(schedule.begin(begin));
+        assert_eq!(schedule.begin(begin), Some(DueKeys::All));
 
         schedule.mark_whole(begin);
         assert_eq!(schedule.due_at(), None);
@@ -234,12 +260,12 @@ mod tests {
             (7, 60),
             (8, 60),
         ] {
-            assert!(schedule.begin(now));
+            assert_eq!(schedule.begin(now), Some(DueKeys::All));
             assert_eq!(schedule.fail("a", now), (tries, delay * SECOND));
-            assert!(!schedule.begin(now + delay * SECOND - Duration::from_millis(1)));
+            assert_eq!(schedule.begin(now + delay * SECOND - Duration::from_millis(1)), None);
             now += delay * SECOND;
         }
-        assert!(schedule.begin(now));
+        assert_eq!(schedule.begin(now), Some(DueKeys::All));
         schedule.succeed();
         assert_eq!(schedule.due_at(), None);
     }
@@ -248,13 +274,13 @@ mod tests {
     fn a_change_ends_the_delay_only_if_there_is_something_else_to_do() {
         let (mut schedule, begin) = schedule();
         schedule.mark_unknown(begin);
-        assert!(schedule.begin(begin));
+        assert_eq!(schedule.begin(begin), Some(DueKeys::All));
         for _ in 0..6 {
             schedule.fail("a", begin);
         }
         schedule.mark_changed(begin + SECOND);
         let due = begin + 3 * SECOND;
-        assert!(schedule.begin(due));
+        assert_eq!(schedule.begin(due), Some(DueKeys::All));
         assert_eq!(schedule.due_at(), Some(begin + 32 * SECOND));
         assert_eq!(schedule.fail("b", due), (1, SECOND));
     }

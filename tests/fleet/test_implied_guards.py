@@ -41,16 +41,16 @@ def start(rollout, **settings):
         host.wait_for("up to date", "first\nnone")
 
 
-def put_primary(host, name):
+def put_primary(host, name, key="primary"):
     if host.api == "v2":
-        host.ctl("set", "/config/app/primary", name, "--ttl", "600")
+        host.ctl("set", f"/config/app/{key}", name, "--ttl", "600")
     else:
         lease = host.ctl("v3", "lease", "grant", "600").split()[1]
-        host.ctl("v3", "put", "/config/app/primary", name, "--lease", lease)
+        host.ctl("v3", "put", f"/config/app/{key}", name, "--lease", lease)
 
 
-def remove_primary(host):
-    host.ctl(*(["v3", "del"] if host.api == "v3" else ["rm"]), "/config/app/primary")
+def remove_primary(host, key="primary"):
+    host.ctl(*(["v3", "del"] if host.api == "v3" else ["rm"]), f"/config/app/{key}")
 
 
 def list_primaries(host):
@@ -93,6 +93,26 @@ def test_all_follow_their_first_expiring_key_while_a_bad_template_is_halted(roll
 
     put_primary(rollout.admin, "n1")
     wait_for(lambda: {host.read() for host in rollout.hosts} == {"first\nn1"}, "all hosts follow the primary")
+
+
+def test_the_copy_of_an_expired_key_is_pruned_during_a_halt(rollout):
+    def list_copies():
+        return {tuple(sorted(os.listdir(host.folder / "peers"))) for host in rollout.hosts}
+
+    rollout.admin.put("first")
+    rollout.admin.put("x", name="peers/fixed")
+    put_primary(rollout.admin, "x", key="peers/n1")
+    for host in rollout.hosts:
+        configure(host, prune=True, files=[{"dest": str(host.folder / "peers"), "copy-dir": "/config/app/peers"}]).start()
+    for host in rollout.hosts:
+        host.wait_for("up to date", "first\nnone")
+    assert list_copies() == {("fixed", "n1")}
+
+    rollout.admin.put("wrong")
+    rollout.find_first("wrong")[0].wait_for("rolled back", "first\nnone")
+    remove_primary(rollout.admin, key="peers/n1")
+    wait_for(lambda: list_copies() == {("fixed",)}, "all hosts remove the copy")
+    assert rollout.read()["halt"] and {host.read() for host in rollout.hosts} == {"first\nnone"}
 
 
 def test_an_expiring_key_takes_no_turn_and_is_not_rolled_back(rollout):

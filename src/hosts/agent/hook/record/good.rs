@@ -220,6 +220,17 @@ impl FileSet {
         self.files.retain(|dest, _| !dests.contains(dest));
     }
 
+    /// Excludes each path within a copied tree that exists in only one of this set and `wanted`. Its key
+    /// has appeared or expired since, which a rollback must not reverse.
+    pub(crate) fn forget_outdated_copies(&mut self, plan: &StatePlan, wanted: &[Rendered]) {
+        let wanted = BTreeSet::from_iter(wanted.iter().map(|path| path.dest.as_path()));
+        self.files.retain(|dest, good| {
+            let is_copy = plan.find_exact_item(dest).is_none() && plan.find_item(dest).is_some();
+            let has_existed = *good != SavedPath::Absent;
+            !is_copy || has_existed == wanted.contains(dest.as_path())
+        });
+    }
+
     /// Replaces the content of `files` in the saved set, and leaves its other paths as they are.
     pub(crate) fn save_contents(plan: &StatePlan, files: &[Rendered]) -> Result<(), WriteError> {
         let Some(mut set) = Self::read_saved(plan)? else {

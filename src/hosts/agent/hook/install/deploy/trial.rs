@@ -286,6 +286,7 @@ impl Applier {
         self.good.proven = None;
         let mut good = self.load_good_files().await?;
         good.keep_proven(None, &BTreeMap::new());
+        good.forget_outdated_copies(&self.plan, files);
         for file in files {
             good.set_content(file);
         }

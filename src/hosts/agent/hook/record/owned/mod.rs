@@ -53,6 +53,8 @@ pub(crate) struct Removals {
     pub(crate) is_partial: bool,
     /// Whether obsolete paths stay for now, because another hook may still refer to them.
     pub(crate) is_deferred: bool,
+    /// Whether the obsolete paths within a copied tree are removed despite `is_deferred`.
+    pub(crate) prunes_trees: bool,
     /// The first index of an undone change. The paths that were created since then are removed
     /// even without `prune`, and those that were displaced are restored.
     pub(crate) undone_since: Option<u64>,

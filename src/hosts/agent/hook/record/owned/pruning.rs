@@ -32,7 +32,8 @@ impl OwnedPaths {
             let may_be_unreadable = removals.is_partial && plan.find_item(dest).is_some();
             // A directory must be emptied at once if something else takes its place.
             let can_wait = || !dest.ancestors().any(|above| leaves.contains(above));
-            let must_stay = may_be_unreadable || removals.is_deferred && can_wait();
+            let is_urgent = removals.prunes_trees && plan.find_item(dest).is_some();
+            let must_stay = may_be_unreadable || removals.is_deferred && !is_urgent && can_wait();
             let is_obsolete = plan.prunes() || is_undone;
             is_obsolete && !must_stay && !path.is_displacement_undone(removals)
         });

@@ -221,7 +221,10 @@ impl Executor {
                 record.has_written(&file.dest) || item.is_none_or(FilePlan::is_absent)
             });
         }
+
+        // Keep the items that such an edit has dropped. A copied tree loses the files of expired keys.
         prepared.removals.is_deferred = true;
+        prepared.removals.prunes_trees = !latest.removals.is_deferred;
         prepared.release = Some(Arc::new(Release {
             digests: InputDigests {
                 expiring: present.digests.expiring.clone(),

@@ -171,6 +171,27 @@ def test_a_rollback_does_not_wait_for_a_key_that_has_expired_during_the_change(r
     host.wait_for("rolled back", "first\nn2")
 
 
+def test_a_rollback_keeps_the_newer_expiring_value_of_its_change_once_that_has_vanished(rollout):
+    host = rollout.admin
+    host.put("first")
+    put_primary(host, "n1")
+    configure(host, template=TEMPLATE.replace(", 'none'", ""), verify_timeout=10).start().wait_for("up to date", "first\nn1")
+
+    # A failover during `verify` makes the change begin again with the new primary.
+    host.put("wrong")
+    host.wait_for_count("serves", "wrong")
+    hold = host.flag("hold-wrong")
+    put_primary(host, "n2")
+    host.wait_for_count("begins", "wrong", 2)
+    assert host.read() == "wrong\nn2"
+
+    remove_primary(host)
+    host.flag("fail-wrong")
+    hold.unlink()
+    host.wait_for_count("serves", "first", 2)
+    assert host.read() == "first\nn2"
+
+
 def test_frequent_expiring_keys_do_not_keep_a_bad_value_from_failing(rollout):
     start(rollout)
     rollout.admin.put("wrong")

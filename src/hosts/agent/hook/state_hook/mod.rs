@@ -3,6 +3,7 @@
 //! - `run` has the main loop, and `schedule` decides when the hook acts. `whole` asks the cluster
 //!   whether a change may skip the delay, and `settled` holds back the keys that may not.
 //! - `executor` carries out the tasks of the hook's state machine, such as asking for a turn.
+//! - `passed` renders the release that last passed with newer expiring keys.
 //! - `revert` repeats `prepare` after a reverted change.
 //! - `once` and `preview` support one-off commands such as `etcdctl hook write`.
 //! - `warnings` and `service_names` find probable mistakes in the hook's settings.
@@ -19,6 +20,7 @@
 
 mod executor;
 pub(crate) mod once;
+mod passed;
 pub(crate) mod preview;
 mod revert;
 pub(crate) mod run;

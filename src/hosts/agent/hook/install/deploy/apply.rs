@@ -54,6 +54,8 @@ pub(crate) struct Applier {
     pub(crate) good: GoodFiles,
     /// The release of the last good files, if it is in memory.
     pub(crate) release: Option<Arc<Release>>,
+    /// The inputs of the files that this process has last put in place, whether or not they have passed.
+    pub(crate) installed: Option<Arc<Release>>,
     pub(crate) lease: ServiceLease,
     /// The failing hook that has postponed the trial, because it did not confirm a withdrawal.
     pub(crate) postponed_by: Option<FollowerName>,
@@ -202,6 +204,7 @@ impl Applier {
             print,
             good: GoodFiles::default(),
             release: None,
+            installed: None,
             lease: ServiceLease::default(),
             postponed_by: None,
             balancer: None,
@@ -353,6 +356,7 @@ impl Applier {
         // were never committed, so the record must not show an unfinished change to roll back.
         let new = new.inspect_err(|_| self.record = before)?;
         self.note_installed(Installed::Unusable);
+        self.installed.clone_from(&change.release);
         if let Some(started) = &self.record.site.announcer
             && change.obsolete_units.contains(&started.name)
         {

@@ -2,16 +2,12 @@
 
 use std::sync::Arc;
 
-use oxetcd_hookfile::wanted::Rendered;
 use oxetcd_rollout::host::deployer::{Comparison, Trial};
 
 use super::Executor;
 use crate::hook::install::deploy::{Applier, ApplyError};
-use crate::hook::keys::rewind::{Expiring, read_past};
-use crate::hook::plan::state::{FilePlan, StatePlan};
-use crate::hook::record::release::Release;
-use crate::hook::record::state_file::{InputDigests, KnownVersion, UNSETTLED};
-use crate::hook::render::prepare::{Prepared, look_up_host, prepare};
+use crate::hook::record::state_file::{KnownVersion, UNSETTLED};
+use crate::hook::render::prepare::Prepared;
 
 impl Executor {
     /// Returns the digest that identifies the files of `prepared` in a change.
@@ -87,8 +83,8 @@ impl Executor {
         let Some(latest) = self.prepared.clone() else {
             return Ok(());
         };
-        let plan = self.to_passed_plan();
-        let mut refreshed = self.render_passed_release(&plan, &latest).await?;
+        let plan = self.applier.to_passed_plan();
+        let mut refreshed = self.applier.render_passed_release(&plan, &latest).await?;
 
         // Accept a newer release that makes no difference, or it would be blamed if the refresh failed.
         let is_alike = refreshed.digest == latest.digest && latest.files.is_ok();
@@ -127,35 +123,43 @@ impl Executor {
             return Ok(());
         }
 
-        let has_newer_in_force = passed.expiring == UNSETTLED;
-        match self.render_rollback_files(&latest).await {
-            Ok(files) => {
-                self.applier.record.unsettle_expiring_keys();
-                self.applier.replace_rollback_contents(&files).await
-            }
-            Err(error) if has_newer_in_force || error.is_shutdown() => Err(error),
-            // The failed change may be the reason why a key has expired, so the rollback must not wait
-            // for that key. The last good files have the same expiring keys as the failed ones.
-            Err(error) => {
-                self.print(&format!(
-                    "rolling back with the expiring keys that are in force: {error}"
-                ));
-                Ok(())
-            }
+        let passed = passed.clone();
+        let plan = self.applier.to_passed_plan();
+        let rendering = self.applier.render_passed_release(&plan, &latest).await;
+        let error = match self.choose_for_rollback(rendering).await {
+            Err(error) if !error.is_shutdown() => error,
+            chosen => return chosen,
+        };
+
+        // The failed change may be the reason why a key has expired, so the rollback must not wait for
+        // that key. Keep the expiring keys of the failed files, unless the last good ones have them too.
+        if passed.expiring == UNSETTLED {
+            let Some(installed) = self.applier.installed.clone() else {
+                return Err(error);
+            };
+            let rendering = self.applier.render_release(&plan, passed, &installed).await;
+            self.choose_for_rollback(rendering).await?;
         }
+        self.print(&format!(
+            "rolling back with the expiring keys that are in force: {error}"
+        ));
+        Ok(())
     }
 
-    /// Renders and checks the release that last passed with the expiring keys of `latest`.
-    async fn render_rollback_files(
+    /// Checks the files of `rendering`, and makes the rollback restore them.
+    async fn choose_for_rollback(
         &mut self,
-        latest: &Prepared,
-    ) -> Result<Vec<Rendered>, ApplyError> {
-        let plan = self.to_passed_plan();
-        let refreshed = self.render_passed_release(&plan, latest).await?;
-        let files = refreshed.files.clone().map_err(ApplyError::Prepare)?;
+        rendering: Result<Prepared, ApplyError>,
+    ) -> Result<(), ApplyError> {
+        let prepared = rendering?;
+        let files = prepared.files.clone().map_err(ApplyError::Prepare)?;
+        let release = prepared.release.clone();
         // Only run the checks here. The rollback writes the files itself.
-        drop(self.applier.write_and_check(refreshed).await?);
-        Ok(files)
+        drop(self.applier.write_and_check(prepared).await?);
+
+        self.applier.installed = release;
+        self.applier.record.unsettle_expiring_keys();
+        self.applier.replace_rollback_contents(&files).await
     }
 
     /// Returns whether `latest` is rendered by the settings and templates that last passed.
@@ -164,100 +168,5 @@ impl Executor {
         let inputs = record.inputs.as_ref().zip(latest.release.as_ref());
         !plan.is_untried(record)
             && inputs.is_some_and(|(passed, present)| passed.sources == present.digests.sources)
-    }
-
-    /// Returns the plan of the hook's version that last passed, without its turns.
-    fn to_passed_plan(&self) -> Arc<StatePlan> {
-        let present = &self.applier.plan;
-        let mut plan = StatePlan::clone(
-            present
-                .find_previous(&self.applier.record)
-                .unwrap_or(present),
-        );
-        plan.at_once = None;
-        plan.rolls_back = present.rolls_back;
-        plan.implied.clone_from(&present.implied);
-        plan.host = present.host.clone();
-        Arc::new(plan)
-    }
-
-    /// Renders the release that last passed with the expiring keys of `latest`.
-    async fn render_passed_release(
-        &mut self,
-        plan: &Arc<StatePlan>,
-        latest: &Prepared,
-    ) -> Result<Prepared, ApplyError> {
-        let (Some(present), Some(passed)) = (&latest.release, self.applier.record.inputs.clone())
-        else {
-            return Ok(latest.clone());
-        };
-        if passed.has_release_of(&present.digests) {
-            return Ok(latest.clone());
-        }
-
-        let release = self.find_passed_release(plan, &passed).await.ok_or_else(|| {
-            ApplyError::Held(String::from(
-                "the keys that last passed here can no longer be read; correct or undo the newer change",
-            ))
-        })?;
-        let mut tree = present.tree.with_permanent_keys_of(&release.tree);
-        // Keep the index, because the newer permanent keys are not applied.
-        tree.index = self.applier.record.index.min(tree.index);
-        let tree = Arc::new(tree);
-
-        let client = &self.applier.client;
-        let rendering_plan = Arc::new(release.to_rendering_plan(plan));
-        // Ignore a failed lookup of the host's name, because `prepare` reports it.
-        let _ = look_up_host(&rendering_plan, &tree, client).await;
-        let mut prepared = prepare(Arc::clone(&rendering_plan), Arc::clone(&tree), Ok(())).await;
-        Box::pin(prepared.consult(&rendering_plan, &tree, client)).await;
-        self.applier.runner.output.learn_secrets(&prepared.secrets);
-
-        // Leave out the items that an edit of a local hook has added. A copied tree may gain files.
-        if let Ok(files) = &mut prepared.files {
-            let record = &self.applier.record;
-            files.retain(|file| {
-                let item = plan.find_exact_item(&file.dest);
-                record.has_written(&file.dest) || item.is_none_or(FilePlan::is_absent)
-            });
-        }
-
-        // Keep the items that such an edit has dropped. A copied tree loses the files of expired keys.
-        prepared.removals.is_deferred = true;
-        prepared.removals.prunes_trees = !latest.removals.is_deferred;
-        prepared.release = Some(Arc::new(Release {
-            digests: InputDigests {
-                expiring: present.digests.expiring.clone(),
-                ..passed
-            },
-            ..Release::clone(&release)
-        }));
-        Ok(prepared)
-    }
-
-    /// Finds the release with these digests in memory, in the state directory or in the cluster's history.
-    async fn find_passed_release(
-        &mut self,
-        plan: &StatePlan,
-        digests: &InputDigests,
-    ) -> Option<Arc<Release>> {
-        let applier = &mut self.applier;
-        if applier.release.is_none() {
-            let tree = match Release::load_keys(plan, digests) {
-                Some(saved) => saved,
-                None => {
-                    let wanted = digests.to_view(applier.record.index);
-                    let subjects = plan.watched_subjects();
-                    let reading = read_past(&applier.client, &subjects, &wanted, Expiring::Present);
-                    Box::pin(reading).await?
-                }
-            };
-            applier.release = Some(Arc::new(Release {
-                digests: digests.clone(),
-                tree,
-                templates: applier.record.templates.clone(),
-            }));
-        }
-        applier.release.clone()
     }
 }

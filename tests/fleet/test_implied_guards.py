@@ -367,6 +367,28 @@ def test_the_last_good_copy_of_a_file_on_a_tmpfs_stays_off_the_disk(rollout):
     assert b"secret" not in stored.replace(str(host.folder).encode(), b"") and b"c2VjcmV0" not in stored
 
 
+def test_hook_write_gives_the_last_passed_release_and_the_present_primary_during_a_halt(rollout):
+    start(rollout)
+    put_primary(rollout.admin, "n1")
+    rollout.wait_until_applied("first\nn1")
+    rollout.admin.put("wrong")
+    first, others = rollout.find_first("wrong")
+    first.wait_for("rolled back", "first\nn1")
+
+    for host in first, others[0]:
+        host.kill()
+        host.file.unlink()
+    put_primary(rollout.admin, "n2")
+
+    for host, condition in (first, "rolled back"), (others[0], "halted"):
+        host.hook("write", "app", "--dir", host.hook_file.parent, "--wait", "5")
+        assert host.read() == "first\nn2"
+
+        runs = host.count("serves", "first")
+        host.start().wait_for_count("serves", "first", runs + 1)
+        host.wait_for(condition, "first\nn2")
+
+
 def test_a_host_without_a_daemon_takes_no_turns_and_says_so(programs, processes):
     # The member takes a forwarded request for one from another host.
     proxied = Proxied(programs, processes, "proxy_set_header X-Forwarded-For 10.0.0.9; proxy_buffering off; proxy_http_version 1.1;")

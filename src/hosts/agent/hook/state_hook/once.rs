@@ -184,14 +184,22 @@ async fn try_write(
     // before, apply no changes here, and only restore missing files. An implied guard lets a service
     // start with the present keys, unless those have failed.
     let needs_service = plan.has_written_rollout() || plan.has_written_rollback();
-    let has_failed = plan.rolls_back && applier.record.has_failed();
-    if needs_service && !is_first_run(&applier) || has_failed {
+    if needs_service && !is_first_run(&applier) {
         return restore_lost_files(&mut applier).await;
+    }
+    if plan.rolls_back && applier.record.has_failed() {
+        let latest = render(&applier).await.ok();
+        return write_passed_release(&mut applier, latest).await;
     }
 
     let prepared = render(&applier).await?;
     if plan.implied.has_turns {
-        check_halt(&applier).await?;
+        if let Err(halt) = check_halt(&applier).await {
+            return match write_passed_release(&mut applier, Some(prepared)).await {
+                Err(OnceError::Blocked(_)) => Err(halt),
+                written => written,
+            };
+        }
     } else if plan.has_written_rollout() {
         check_rollout(&applier, &prepared).await?;
     }
@@ -206,6 +214,45 @@ fn is_first_run(applier: &Applier) -> bool {
         || record.had_other_key
         || !matches!(record.progress, None | Some(Progress::Settled));
     !has_acted && applier.plan.lacks_all_files()
+}
+
+/// Writes the release that last passed here with the expiring keys of `latest`, as the hook service
+/// does while a newer release is held back. Falls back to the last good files.
+async fn write_passed_release(
+    applier: &mut Applier,
+    latest: Option<Prepared>,
+) -> Result<(), OnceError> {
+    let Applier { plan, record, .. } = &*applier;
+    let is_unfinished = matches!(
+        record.progress,
+        Some(Progress::Changing(_) | Progress::Failed { .. })
+    );
+    let is_left_to_service = is_unfinished && has_usable_files(plan);
+    let can_refresh = plan.refreshes() && record.inputs.is_some() && !is_left_to_service;
+
+    if let (Some(latest), true) = (latest, can_refresh)
+        && Box::pin(refresh(applier, &latest)).await.is_ok()
+    {
+        return Ok(());
+    }
+    restore_lost_files(applier).await
+}
+
+async fn refresh(applier: &mut Applier, latest: &Prepared) -> Result<(), OnceError> {
+    let plan = applier.to_passed_plan();
+    let refreshed = applier.render_passed_release(&plan, latest).await?;
+
+    let present_plan = std::mem::replace(&mut applier.plan, plan);
+    let installed = install(applier, refreshed).await;
+    applier.plan = present_plan;
+    installed?;
+
+    // Make the hook service run the command in a refresh, because it may get no turn.
+    if applier.record.is_command_pending {
+        applier.record.unsettle_expiring_keys();
+        applier.save().await?;
+    }
+    Ok(())
 }
 
 /// Restores the last good files if they are missing. For example, files in `/run` are lost at each

@@ -1,10 +1,12 @@
 """The rollback and the turns that a hook gets without writing them, and how they spare expiring keys. Needs root."""
 
+import json
 import os
 import tempfile
 from pathlib import Path
 
 import pytest
+from fixture.fleet import request
 from fixture.hooks import HookHost
 from fixture.processes import wait_for
 from fixture.turns import open_rollout, start_daemons
@@ -387,6 +389,32 @@ def test_hook_write_gives_the_last_passed_release_and_the_present_primary_during
         runs = host.count("serves", "first")
         host.start().wait_for_count("serves", "first", runs + 1)
         host.wait_for(condition, "first\nn2")
+
+
+def send_step(rollout, hook, step):
+    """Send a step of another hook on the member."""
+    body = {"api": "v2", "key": "/config/other", "hook": hook, "seen": 0, "atOnce": 1, "recursive": True, "step": step}
+    while (response := json.loads(request(rollout.member.as_root(), "POST", "/v2/self/rollout", body)[1]))["verdict"] != "accepted":
+        body["seen"] = response["revision"]
+
+
+@pytest.mark.parametrize("rollout", ["v3"], indirect=True)
+def test_a_hook_beyond_the_limit_works_without_turns_and_regains_them_before_a_change(rollout):
+    for number in range(256):
+        send_step(rollout, f"other{number}", {"kind": "applied", "view": {"index": 1, "state": "x", "content": "x"}})
+
+    host = rollout.admin
+    host.put("first")
+    configure(host).start().wait_for("up to date", "first\nnone")
+    host.put("second")
+    host.wait_for("up to date", "second\nnone")
+    assert "256 rollouts of one host" in host.hook("status")
+
+    send_step(rollout, "other0", {"kind": "leave"})
+    host.put("wrong")
+    rollout.wait_for_halt()
+    host.wait_for("rolled back", "second\nnone")
+    assert "takes no turns" not in host.hook("status")
 
 
 def test_a_host_without_a_daemon_takes_no_turns_and_says_so(programs, processes):

@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use oxetcd_base::util::mutex::lock;
 use oxetcd_hookfile::copies::list_implied_directories;
 use oxetcd_hookfile::schema::directory::HookDirectory;
 use oxetcd_hookfile::schema::file::Hook;
@@ -107,8 +108,8 @@ pub struct StatePlan {
 pub(crate) struct ImpliedGuards {
     pub(crate) has_turns: bool,
     pub(crate) has_rollback: bool,
-    /// The reason why this host takes no turns, once the cluster has refused them.
-    pub(crate) turn_refusal: Arc<OnceLock<String>>,
+    /// The reason why this host takes no turns, while the cluster refuses them.
+    turn_refusal: Arc<Mutex<Option<String>>>,
     /// The encoded last good files, if some of them must stay off the disk.
     pub(crate) good_in_memory: Arc<Mutex<Option<Vec<u8>>>>,
 }
@@ -120,6 +121,14 @@ impl ImpliedGuards {
             has_rollback: hook.implies_rollback(),
             ..Self::default()
         }
+    }
+
+    pub(crate) fn find_turn_refusal(&self) -> Option<String> {
+        lock(&self.turn_refusal).clone()
+    }
+
+    pub(crate) fn set_turn_refusal(&self, reason: Option<String>) {
+        *lock(&self.turn_refusal) = reason;
     }
 }
 

@@ -44,7 +44,7 @@ impl HookPlan {
         }
 
         if let Self::State(present) = &mut plan
-            && present.implied.turn_refusal.get().is_some()
+            && present.implied.find_turn_refusal().is_some()
         {
             present.drop_implied_turns();
         }

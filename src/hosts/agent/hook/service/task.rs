@@ -59,15 +59,16 @@ impl HookTask {
     /// Runs the hook until it is stopped, and returns its name and its exit code.
     pub(crate) async fn run(mut self) -> (String, Result<u8, RunError>) {
         loop {
+            let lacked_turns = self.lacks_turns();
             let ended = self.run_once().await;
             self.notify
                 .update(&self.name, |status| status.has_lock = false);
 
             // A hook also exits once its `prepare` has created a missing owner.
             let lacked_owner = matches!(&self.plan, HookPlan::State(plan) if plan.lacks_owner);
-            // And it exits once the cluster has refused its implied turns.
-            let lacks_turns = matches!(&self.plan, HookPlan::State(plan) if plan.implied.turn_refusal.get().is_some());
-            let may_restart = (self.is_from_key || lacked_owner || lacks_turns)
+            // And it exits when it loses or regains its implied turns.
+            let has_other_turns = self.lacks_turns() != lacked_turns;
+            let may_restart = (self.is_from_key || lacked_owner || has_other_turns)
                 && *self.stage.borrow() == Stage::Running;
             match ended {
                 // The hook exited because its rollout or rollback settings were edited, and this
@@ -85,6 +86,10 @@ impl HookTask {
                 ended => return (self.name, ended),
             }
         }
+    }
+
+    fn lacks_turns(&self) -> bool {
+        matches!(&self.plan, HookPlan::State(plan) if plan.implied.find_turn_refusal().is_some())
     }
 
     async fn run_once(&self) -> Result<u8, RunError> {

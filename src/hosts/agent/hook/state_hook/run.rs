@@ -127,7 +127,7 @@ pub(in crate::hook) async fn run(
             ));
         }
         status.progress = Some(to_progress(&plan));
-        status.lacks_turns = plan.implied.turn_refusal.get().cloned();
+        status.lacks_turns = plan.implied.find_turn_refusal();
     });
 
     let gate = lock_gate(&plan).await?;

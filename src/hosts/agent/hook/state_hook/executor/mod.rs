@@ -259,6 +259,9 @@ impl Executor {
         if targets.has_changed().unwrap_or(false) {
             let latest = targets.borrow_and_update().clone();
             if let Some(latest) = latest {
+                if Box::pin(self.regain_turns(&latest)).await {
+                    return;
+                }
                 self.accept(latest);
             }
             self.maintain_announcer().await;

@@ -1,9 +1,19 @@
 //! Finds out that a host cannot take the turns that its hook only implies. The hook then starts again
-//! without them. A written `rollout` fails instead.
+//! without them, and asks anew before each release. A written `rollout` fails instead.
+
+use std::time::Duration;
+
+use tokio::time::timeout;
 
 use oxetcd_client::{Client, Fault, RecordError};
+use oxetcd_fleet::rollout::{HookFacts, Request, RolloutStep, View};
 
 use super::Executor;
+use crate::hook::record::registration::to_group;
+use crate::hook::render::prepare::Prepared;
+
+/// The time for which a change waits to learn whether the cluster still refuses the turns.
+const INQUIRY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A response to a rollout step that may rule out turns.
 pub(super) enum Exclusion {
@@ -47,7 +57,10 @@ impl Executor {
         // Judge by the keys that were read, because an outage or a wrong password must not end the turns.
         let is_at_other_server =
             (prepared.release.as_ref()).is_some_and(|release| !release.tree.is_oxetcd);
+        let has_taken_part = self.deployer.machine().queue_status().is_some();
         let reason = match exclusion {
+            // Wait for the end of a later refusal, or it would let this host pass a halt.
+            Exclusion::NoWorker | Exclusion::Other(_) if has_taken_part => return,
             Exclusion::NoWorker => {
                 String::from("this host is no member and no worker, so no wait includes it either")
             }
@@ -62,8 +75,54 @@ impl Executor {
         };
 
         self.print(&format!("taking no turns: {reason}"));
-        implied.turn_refusal.get_or_init(|| reason);
+        implied.set_turn_refusal(Some(reason));
         self.update(|status| status.refused_turn = None);
         self.code = Some(0);
+    }
+
+    /// Makes the hook exit and start again with its implied turns, if `latest` is another release and
+    /// the cluster no longer refuses them. Returns whether it does.
+    pub(super) async fn regain_turns(&mut self, latest: &Prepared) -> bool {
+        let (plan, client) = (&self.applier.plan, &self.applier.client);
+        let lacks_turns = plan.at_once.is_none() && plan.implied.find_turn_refusal().is_some();
+        // The first rendering follows the refusal at once, so it needs no inquiry.
+        let is_new = (self.prepared.as_ref()).is_some_and(|earlier| is_other_release(earlier, latest));
+        if !lacks_turns || !is_new || !client.is_at_oxetcd() {
+            return false;
+        }
+
+        // No records have this revision, so the cluster validates the step but does not record it.
+        let request = Request {
+            seen: u64::MAX,
+            at_once: 1,
+            recursive: plan.options().recursive,
+            step: RolloutStep::Applied {
+                view: View {
+                    gap: latest.gap,
+                    ..View::none()
+                },
+            },
+            hook: Some(HookFacts {
+                file: latest.sources.digest.clone(),
+                ..self.turn.to_facts(&self.applier)
+            }),
+        };
+        let group = to_group(&plan.name, &plan.rollout_subject);
+        let response = timeout(INQUIRY_TIMEOUT, client.send_step(&group, &request)).await;
+        if !matches!(response, Ok(Ok(response)) if response.queue_status.is_some()) {
+            return false;
+        }
+
+        self.print("taking turns again");
+        plan.implied.set_turn_refusal(None);
+        self.code = Some(0);
+        true
+    }
+}
+
+fn is_other_release(earlier: &Prepared, latest: &Prepared) -> bool {
+    match (&earlier.release, &latest.release) {
+        (Some(earlier), Some(latest)) => !earlier.digests.has_release_of(&latest.digests),
+        _ => earlier.digest != latest.digest,
     }
 }

@@ -130,14 +130,15 @@ pub(crate) async fn check(
     }
 }
 
-/// Returns an error if more hooks take turns than the cluster accepts from one host.
+/// Returns an error if more hooks take turns than the cluster accepts from one host, and one of them
+/// would fail for that. A hook whose turns are only implied works without them.
 fn check_rollout_count(plans: &[StatePlan]) -> Option<String> {
     let count = plans.iter().filter(|plan| plan.at_once.is_some()).count();
-    if count <= ROLLOUTS_OF_HOST_MAX {
+    if count <= ROLLOUTS_OF_HOST_MAX || !plans.iter().any(StatePlan::has_written_rollout) {
         return None;
     }
     Some(format!(
-        "error: {count} hooks take turns, but a host may have only {ROLLOUTS_OF_HOST_MAX} of them; merge some"
+        "error: {count} hooks take turns, but a host may have only {ROLLOUTS_OF_HOST_MAX} of them; merge some, or give them `rollout: false`"
     ))
 }
 

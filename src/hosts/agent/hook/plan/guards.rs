@@ -3,7 +3,7 @@
 use super::state::StatePlan;
 
 impl StatePlan {
-    pub(crate) fn has_written_rollout(&self) -> bool {
+    pub fn has_written_rollout(&self) -> bool {
         self.at_once.is_some() && !self.implied.has_turns
     }
 

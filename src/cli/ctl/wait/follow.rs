@@ -234,9 +234,9 @@ impl AwaitedHooks {
             .retain(|group| group.to_site().is_none() || is_lagging(group));
     }
 
-    /// Asks the hooks to reread their keys without waiting for the debounce delay. Ignores an
-    /// error, because the request only saves time.
-    pub(crate) async fn skip_debounce(&self, session: &Session) {
+    /// Asks the hooks to reread their keys and to report at once. A hook would otherwise be slow to
+    /// report a rewrite of equal values, or to retry. Ignores an error, because this only saves time.
+    pub(crate) async fn request_reports(&self, session: &Session) {
         if !self.groups.is_empty() {
             let _ = timeout(RESPONSE_TIMEOUT, self.fetch_rollouts(session, &self.groups)).await;
         }

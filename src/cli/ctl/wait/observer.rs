@@ -191,7 +191,7 @@ impl<'a> Observer<'a> {
         }
 
         if matches!(role, ChangeRole::Own | ChangeRole::Adopted) {
-            self.hooks.skip_debounce(self.session).await;
+            self.hooks.request_reports(self.session).await;
         }
     }
 

@@ -14,11 +14,7 @@ impl Applier {
     /// Returns the plan of the hook's version that last passed, without its turns.
     pub(super) fn to_passed_plan(&self) -> Arc<StatePlan> {
         let present = &self.plan;
-        let mut plan = StatePlan::clone(
-            present
-                .find_previous(&self.record)
-                .unwrap_or(present),
-        );
+        let mut plan = StatePlan::clone(present.find_previous(&self.record).unwrap_or(present));
         plan.at_once = None;
         plan.rolls_back = present.rolls_back;
         plan.implied.clone_from(&present.implied);
@@ -32,8 +28,7 @@ impl Applier {
         plan: &Arc<StatePlan>,
         latest: &Prepared,
     ) -> Result<Prepared, ApplyError> {
-        let (Some(present), Some(passed)) = (&latest.release, self.record.inputs.clone())
-        else {
+        let (Some(present), Some(passed)) = (&latest.release, self.record.inputs.clone()) else {
             return Ok(latest.clone());
         };
         if passed.has_release_of(&present.digests) {

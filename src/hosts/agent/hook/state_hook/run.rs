@@ -383,7 +383,11 @@ impl Run {
 
         let preparing = async move {
             // Only a rendering of all keys answers a probe.
-            let probe = if due == DueKeys::All { probe } else { confirmed };
+            let probe = if due == DueKeys::All {
+                probe
+            } else {
+                confirmed
+            };
             let keys = if probe == confirmed {
                 feed.snapshot().await?
             } else {

@@ -262,7 +262,10 @@ mod tests {
         ] {
             assert_eq!(schedule.begin(now), Some(DueKeys::All));
             assert_eq!(schedule.fail("a", now), (tries, delay * SECOND));
-            assert_eq!(schedule.begin(now + delay * SECOND - Duration::from_millis(1)), None);
+            assert_eq!(
+                schedule.begin(now + delay * SECOND - Duration::from_millis(1)),
+                None
+            );
             now += delay * SECOND;
         }
         assert_eq!(schedule.begin(now), Some(DueKeys::All));

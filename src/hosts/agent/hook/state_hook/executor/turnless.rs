@@ -86,7 +86,8 @@ impl Executor {
         let (plan, client) = (&self.applier.plan, &self.applier.client);
         let lacks_turns = plan.at_once.is_none() && plan.implied.find_turn_refusal().is_some();
         // The first rendering follows the refusal at once, so it needs no inquiry.
-        let is_new = (self.prepared.as_ref()).is_some_and(|earlier| is_other_release(earlier, latest));
+        let is_new =
+            (self.prepared.as_ref()).is_some_and(|earlier| is_other_release(earlier, latest));
         if !lacks_turns || !is_new || !client.is_at_oxetcd() {
             return false;
         }

@@ -80,6 +80,7 @@ pub(crate) async fn check(
     errors.extend(find_conflicts(hooks, &plans));
     errors.extend(find_cycles(hooks, names));
     errors.extend(check_rollout_count(&plans));
+    errors.extend(other_etcd::check_grpc(global, hooks, names).await);
 
     warn_of_unknown_services(global, &plans).await;
     warn_of_keys_elsewhere(global, &subjects).await;

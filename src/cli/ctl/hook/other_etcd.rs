@@ -1,4 +1,4 @@
-//! The limits of hooks on a server that is etcd itself, and on a host without a daemon.
+//! The limits of hooks on a server that is etcd itself, behind a proxy without gRPC, and on a host without a daemon.
 
 use std::path::Path;
 use std::time::Duration;
@@ -7,8 +7,9 @@ use clap::ArgMatches;
 use tokio::time::timeout;
 
 use oxetcd_base::api::Api;
-use oxetcd_client::RecordError;
+use oxetcd_base::proto::MemberListRequest;
 use oxetcd_client::other_etcd::{OtherEtcd, find_other_etcd};
+use oxetcd_client::{RecordError, v3};
 use oxetcd_fleet::hook_keys::SOURCE_NAME;
 use oxetcd_hookfile::schema::directory::HookDirectory;
 use oxetcd_hookfile::schema::file::Hook;
@@ -48,6 +49,30 @@ pub(super) fn list_errors(server: &OtherEtcd, name: &str, hook: &Hook) -> Vec<St
         ));
     }
     errors
+}
+
+/// Returns an error for each v3 hook among `names`, if the server responds but does not speak gRPC.
+pub(super) async fn check_grpc(
+    global: &GlobalOptions,
+    hooks: &HookDirectory,
+    names: &[String],
+) -> Vec<String> {
+    let is_v3 = |name: &&String| hooks.read(name).is_ok_and(|hook| hook.api == Api::V3);
+    let of_v3 = Vec::from_iter(names.iter().filter(is_v3));
+    if of_v3.is_empty() {
+        return Vec::new();
+    }
+
+    let (client, request) = (Session::new(global).client, MemberListRequest::default());
+    let answer = timeout(TIMEOUT, Box::pin(client.call(&request))).await;
+    let Ok(Err(error @ v3::Error::NotServed(_))) = answer else {
+        return Vec::new();
+    };
+
+    let describe = |name: &String| {
+        format!("{name}: error: {error}; name the members themselves, or let their proxy pass gRPC")
+    };
+    of_v3.into_iter().map(describe).collect()
 }
 
 /// Returns an error for each of the hooks `names` that writes `rollout`, if this host cannot take turns.

@@ -5,6 +5,7 @@ use oxetcd_rollout::host::deployer::{Deployer, HostFacts, Settings};
 
 use crate::hook::install::deploy::Applier;
 use crate::hook::install::units::owned_units::has_systemd;
+use crate::hook::output::is_in_place;
 use crate::hook::render::prepare::Prepared;
 
 pub(super) fn start_deployer(applier: &Applier) -> Deployer {
@@ -54,10 +55,9 @@ pub(super) fn has_unguarded_change(applier: &Applier, prepared: &Prepared) -> bo
         return false;
     }
 
-    prepared.files.as_ref().is_ok_and(|files| {
-        let mut files = files.iter();
-        files.all(|file| record.files.get(&file.dest) == Some(&file.content.to_digest()))
-    })
+    // Read the disk, because such a hook saves the digests of its files only once they have passed.
+    let files = prepared.files.as_ref();
+    files.is_ok_and(|files| files.iter().all(is_in_place))
 }
 
 /// Returns the index of the keys that the hook last applied, according to its state file.

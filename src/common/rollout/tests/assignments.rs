@@ -9,7 +9,7 @@ use oxetcd_fleet::rollout::presence::AnnouncerState;
 use super::site::*;
 use crate::coordinator::{
     Coordinator, Departure, FleetHooks, ObservedHost, ObservedService, OrderRequest, Queue,
-    ReportedHook, ReportedHooks, ReportedSite,
+    ReportedHook, ReportedHooks, ReportedSite, Survey,
 };
 
 impl Site {
@@ -48,6 +48,17 @@ impl Site {
             .insert("live".to_owned(), place(hosts));
         self.wait(1);
         id
+    }
+
+    fn write_other_keys(&mut self) {
+        for value in 1..=2000 {
+            let write = KeyChange {
+                since: value + 1,
+                is_write: true,
+                ..KeyChange::default()
+            };
+            self.history.append(write, "/noise", value);
+        }
     }
 
     /// Replaces the report of `host` by one without hooks.
@@ -228,6 +239,34 @@ fn a_move_succeeds_once_the_new_host_has_passed_and_the_old_one_has_retired() {
         Vec::from_iter(effects),
         [("a", true), ("b", false), ("c", true)]
     );
+}
+
+#[test]
+fn writes_of_other_keys_hide_no_move() {
+    let mut site = Site::with_shop();
+    site.move_shop("b c", None);
+    site.pass_shop("b", 2, 1);
+    site.write_other_keys();
+
+    let wait = site.ask_to_retire_shop("a").expect("a wait");
+    assert_eq!(wait.reason, "shop has not yet passed on its new host c");
+
+    let mut query = OrderQuery {
+        hook: "shop".to_owned(),
+        applied: 1,
+        index: 2,
+        awaits_survey: true,
+        ..OrderQuery::default()
+    };
+    query.scope.keys = vec!["/sites/live/services/shop".to_owned()];
+    assert!(Survey::find(&site.history, &query, 0).is_some());
+}
+
+#[test]
+fn writes_of_other_keys_hide_no_change_of_a_sole_backend() {
+    let mut site = Site::with_edited_balancer("a");
+    site.write_other_keys();
+    assert!(site.is_edge_waiting(0));
 }
 
 #[test]

@@ -16,7 +16,7 @@ use super::hooks::FleetHooks;
 use super::sites::{find_last_changes, to_load};
 use crate::coordinator::Queue;
 
-/// The number of recent changes that are searched for the one that has moved the service.
+/// The number of changes of a site's assignments that are searched for the one that has moved the service.
 const CHANGES_MAX: usize = 1024;
 
 /// A host's request to retire a service, with the state of the fleet.
@@ -139,9 +139,10 @@ impl<'a> Departure<'a> {
     /// Returns the change that has taken the service from the host, and the hosts that have gained it.
     fn find_move(&self) -> Option<(KeyChange, BTreeSet<String>)> {
         let key = layout::assignments_key(self.site);
-        let recent = self.history.list_changes(0).take(CHANGES_MAX);
+        let changes = self.history.list_changes(0);
+        let of_assignments = changes.filter(|change| change.keys.contains_key(&key));
 
-        for change in recent.filter(|change| change.keys.contains_key(&key)) {
+        for change in of_assignments.take(CHANGES_MAX) {
             let mut moves = self.history.list_reassignments(change.id);
             moves.retain(|moved| moved.site == self.site && moved.service == self.service);
             if moves.iter().any(|moved| moved.host == self.host) {

@@ -16,9 +16,6 @@ use super::hooks::KnownHook;
 use super::order::OrderRequest;
 use crate::coordinator::Queue;
 
-/// The number of recent changes that are searched for the last change of a service.
-const CHANGES_MAX: usize = 64;
-
 /// The time after a change within which the backend must begin its turn.
 const START_SECONDS_MAX: u64 = 30;
 
@@ -43,9 +40,13 @@ impl OrderRequest<'_> {
 
             let group = Group::of_service(site, service);
             let backend = self.fleet.find(&group, host);
-            if let Some(change) = self.find_last_change(site, service)
+            let recent = self
+                .history
+                .list_changes(0)
+                .take_while(|change| now.abs_diff(change.time) < WAIT_SECONDS_MAX);
+            if can_proceed(&backend, turns)
+                && let Some(change) = find_last_change(recent, site, service)
                 && change.since < query.index
-                && can_proceed(&backend, turns)
                 && is_applying(&backend, &change, now)
                 && self.can_delay_edit(site, placement)
             {
@@ -63,7 +64,7 @@ impl OrderRequest<'_> {
         let Some(participant) = self.fleet.state.participant(self.host, &group) else {
             return false;
         };
-        let Some(edit) = self.find_last_change(site, &query.hook) else {
+        let Some(edit) = find_last_change(self.history.list_changes(0), site, &query.hook) else {
             return false;
         };
 
@@ -80,11 +81,15 @@ impl OrderRequest<'_> {
         });
         has_edit && !has_asked && !is_catching_up && !has_new_host
     }
+}
 
-    fn find_last_change(&self, site: &str, service: &str) -> Option<KeyChange> {
-        let mut recent = self.history.list_changes(0).take(CHANGES_MAX);
-        recent.find(|change| change.api == Api::V2 && change.concerns_service(site, service))
-    }
+/// Returns the last change of `service` among `changes`, which begin with the newest.
+fn find_last_change(
+    mut changes: impl Iterator<Item = KeyChange>,
+    site: &str,
+    service: &str,
+) -> Option<KeyChange> {
+    changes.find(|change| change.api == Api::V2 && change.concerns_service(site, service))
 }
 
 /// Returns whether `backend` has passed before, and has no known obstacle.

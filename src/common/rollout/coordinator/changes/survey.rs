@@ -15,9 +15,6 @@ use oxetcd_fleet::rollout::{Group, HookStage};
 use super::hooks::FleetHooks;
 use super::sites::to_load;
 
-/// The number of recent changes that are searched.
-const CHANGES_MAX: usize = 64;
-
 /// The time after a change at which no hook waits any longer.
 const WAIT_SECONDS_MAX: u64 = 15;
 
@@ -42,8 +39,8 @@ impl<'a> Survey<'a> {
         }
         let (site, _) = layout::parse_key(query.scope.keys.first()?)?;
 
-        let changes = history.list_changes(0).take(CHANGES_MAX);
-        changes
+        history
+            .list_changes(0)
             .take_while(|change| now.abs_diff(change.time) < WAIT_SECONDS_MAX)
             .filter(|change| change.api == Api::V2 && change.undoes.is_none())
             .filter(|change| (query.applied..query.index).contains(&change.since))

@@ -1,7 +1,7 @@
 //! Tests of what cluster version 10 adds: the changes that outlast their window.
 
 use oxetcd_fleet::rollout::history::ChangeHistory;
-use oxetcd_fleet::rollout::state::{ChangeRecord, RecordUpdate};
+use oxetcd_fleet::rollout::state::{ChangeRecord, RecordTable, RecordUpdate};
 use oxetcd_fleet::rollout::{ChangeOutcome, KeyScope};
 
 use super::super::retention::RETAINED_MAX;
@@ -252,4 +252,44 @@ fn a_retained_change_keeps_its_bytes() {
     let image = site.store.audit.to_image();
     let head_and_change = [&image[0], &image[2]].map(|record| HEXLOWER.encode(record));
     assert_eq!(head_and_change, lines[1..]);
+}
+
+/// Members that read these records differently would retain different changes.
+#[test]
+fn the_records_that_decide_on_retention_keep_their_meaning() {
+    let changes = [
+        r#"{"outcome":{"kind":"in-progress"},"undo_on_failure":true,"undoes":null,"undone_by":null}"#,
+        r#"{"outcome":{"kind":"failed","suspects":[{"kind":"change","id":2}],"undo":{"kind":"done"}},"undone_by":3}"#,
+        r#"{"outcome":{"kind":"succeeded"},"undo_on_failure":false,"undoes":2}"#,
+        r#"{"outcome":{"kind":"superseded","by":5,"result":"later-applied"}}"#,
+        r#"{"a_later_field":1}"#,
+    ];
+    let fleet = r#"{"drained":0,"is_migrating":false,"last_change":7,"removed":0}"#;
+
+    let mut documents = vec![(r#"["fleet"]"#.to_owned(), fleet.to_owned())];
+    for (document, id) in changes.into_iter().zip(1_u64..) {
+        documents.push((format!(r#"["change","{id}"]"#), document.to_owned()));
+    }
+    let table = RecordTable::load(2, documents);
+    assert_eq!(table.find_unreadable(), None);
+    assert_eq!(table.state().last_change, 7);
+
+    let read = table.state().changes.values().map(|change| {
+        (
+            change.is_in_progress(),
+            change.undo_on_failure,
+            change.undoes,
+            change.undone_by,
+        )
+    });
+    assert_eq!(
+        Vec::from_iter(read),
+        [
+            (true, true, None, None),
+            (false, false, None, Some(3)),
+            (false, false, Some(2), None),
+            (false, false, None, None),
+            (true, false, None, None),
+        ]
+    );
 }

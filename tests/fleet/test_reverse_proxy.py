@@ -212,7 +212,7 @@ def test_a_v3_hook_behind_a_proxy_without_http2_fails_and_keeps_its_file(program
 
     host.etcdctl = [programs / "etcdctl", "--no-sync", "-C", machine.endpoints, *machine.trust]
     reason = "does not serve the v3 API over gRPC"
-    host.start().wait_for("waiting", "first", reason)
+    host.start().wait_for("waiting for the cluster", "first", reason)
     assert reason in host.read_log()
     assert reason in host.hook("check", "--dir", host.hook_file.parent, status=1)
     assert (host.read(), host.count("begins", "first"), host.count("begins", "second")) == ("first", 1, 0)

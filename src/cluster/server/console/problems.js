@@ -1,28 +1,56 @@
 // @ts-check
 // The problems that "etcdctl doctor" finds. The first page lists them, and a banner on every other page leads there.
 
+import { ApiError, send } from './api.js';
 import { byId, element, formatCount } from './dom.js';
-import { read } from './hosts/api.js';
 import { createMark, patch } from './hosts/elements.js';
+import { messageOf } from './v3/api.js';
 
 /** @typedef {{check: string, finding: string, advice?: string}} Problem */
 
 /** The time between a response and the next request, in milliseconds. Each request asks all members. */
 const INTERVAL = 4000;
 
-/** @type {Problem[]} Empty after a failed request, because the page then says that its member does not answer. */
+/** The time limit of a request, in milliseconds. The member waits several times for each member that is silent. */
+const TIMEOUT = 60_000;
+
+/** @type {Problem[]} */
 let problems = [];
 
-/** Reads the problems once, draws the banner, and returns their number. */
-export async function updateProblems() {
-  problems = await read('problems', { isOptional: true }).catch(() => []);
+let onRead = () => {};
 
+/**
+ * Calls `listener` whenever the problems have been read.
+ * @param {() => void} listener
+ */
+export function whenProblemsRead(listener) {
+  onRead = listener;
+}
+
+/** Reads the problems once, shows them, and returns the number that the member has found. */
+export async function updateProblems() {
+  let count = 0;
+  try {
+    problems = await (await send('problems', { isOptional: true, signal: AbortSignal.timeout(TIMEOUT) })).json();
+    count = problems.length;
+  } catch (error) {
+    // An empty list would claim that all is well. A refused login has its own dialog.
+    const isRefused = error instanceof ApiError && error.status === 401;
+    const finding = `The cluster could not be checked: ${messageOf(error)}`;
+    problems = isRefused ? [] : [{ check: 'doctor', finding, advice: 'run etcdctl doctor' }];
+  }
+
+  drawBanner();
+  onRead();
+  return count;
+}
+
+function drawBanner() {
   const [first, ...others] = problems;
   const more = others.length > 0 ? ` (and ${formatCount(others.length)} more)` : '';
   const banner = /** @type {HTMLElement} */ (byId('problems'));
   banner.hidden = !first;
   patch(banner, first ? [element('span', {}, first.finding), element('a', { href: '#services' }, `Show${more}`)] : []);
-  return problems.length;
 }
 
 /** Keeps the problems current; never returns. */

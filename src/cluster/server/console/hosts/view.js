@@ -5,6 +5,7 @@ import { ApiError } from '../api.js';
 import { readChange } from '../change/api.js';
 import { createChangePage } from '../change/page.js';
 import { byId, element, setText, showMessage } from '../dom.js';
+import { whenProblemsRead } from '../problems.js';
 import { messageOf } from '../v3/api.js';
 import { readFailures, readFleet, readRollouts, readServices } from './api.js';
 import { createChanges, readChanges } from './changes.js';
@@ -74,6 +75,8 @@ export class HostsView {
   constructor(connection) {
     this.#connection = connection;
     this.#filter.addEventListener('input', () => this.#draw());
+    // Without a quorum, the problems arrive long before the request for the services fails.
+    whenProblemsRead(() => this.#draw());
     // A folded output has no height, so it can be scrolled only once it is opened.
     part('table').addEventListener('toggle', scrollLogs, { capture: true });
     part('close').addEventListener('click', () => this.#closePanel());

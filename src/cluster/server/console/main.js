@@ -33,8 +33,8 @@ let hasAsked = window.history.state === 'logged out';
 /** Whether the user may list the directory that the URL names. */
 let isListed = false;
 let lastStatus = null;
-/** Whether the last attempt to read the directory or the key has failed, so that the next status repeats it. */
-let hasReadFailed = false;
+/** Whether the next status must read the directory and the key again, as after a failed attempt. */
+let needsRead = false;
 
 /** How long the first page waits to learn whether there are services, in milliseconds. */
 const FIRST_PAGE_WAIT = 1000;
@@ -81,6 +81,8 @@ const cluster = new Cluster({
     document.title = `${isV2() ? listing.directory ?? '' : other} on ${status.member}, oxetcd`;
 
     allowEditing(status.edit);
+    // No event tells that a role has changed, so read the keys again with the new rights.
+    if (lastStatus && lastStatus.user === status.user && String(mayRead) !== String(status.mayRead)) needsRead = true;
     lastStatus = status;
     showAccount(status);
     v3.update(status.v3);
@@ -109,7 +111,7 @@ function followIndex(index) {
   if (!isV2()) return;
 
   const showsHiddenKeys = listing.needsPolling || isHidden(panel.key ?? '');
-  if (hasReadFailed) {
+  if (needsRead) {
     route().then(reloadKeys);
   } else if (hasGoneBack || (showsHiddenKeys && previous !== null && index !== previous)) {
     reloadKeys();
@@ -120,7 +122,7 @@ function followIndex(index) {
 async function reloadKeys() {
   if (!isV2()) return;
   const results = await Promise.allSettled([isListed && listing.reload(), panel.reload()]);
-  if (results.some(({ reason }) => reason && reason.name !== 'AbortError')) hasReadFailed = true;
+  if (results.some(({ reason }) => reason && reason.name !== 'AbortError')) needsRead = true;
 }
 
 /** Show a notice above the keys; without one, hide it. */
@@ -172,7 +174,7 @@ async function route() {
   const directory = key && listing.hasFound(key) ? listing.directory : named.directory;
   if (!key) panel.close();
   drawBreadcrumbs(directory);
-  hasReadFailed = false;
+  needsRead = false;
   try {
     const listed = listing.show(directory, key).then(() => true, (error) => {
       // A user may have the right to read a key, and none for its directory.
@@ -188,9 +190,10 @@ async function route() {
     if (error.name === 'AbortError') return;
     if (error.status !== 401) {
       showNotice(`${key ?? directory} cannot be read: ${error.message.replace(/\.?$/, '.')}`);
-      hasReadFailed = true;
+      needsRead = true;
       return;
     }
+    isListed = false;
     await cluster.update();
     if (!isV2()) return;
     const start = mayRead.length === 1 ? hashOfPattern(mayRead[0]) : '#/';

@@ -4,7 +4,7 @@
 // changed meanwhile, and the user decides.
 
 import {
-  COMPARE_FAILED, KEY_NOT_FOUND, isInconclusive, read, toTtlFields, write,
+  COMPARE_FAILED, KEY_NOT_FOUND, isInconclusive, toTtlFields, write,
 } from './api.js';
 import { byId, element, setText, showMessage, whenSubmitted } from './dom.js';
 import { parseJson, showDifference } from './value.js';
@@ -23,7 +23,10 @@ export class Editor {
   /** The fields of the last write that may have been applied. */
   #sent = null;
 
-  /** `actions.saved(event)` is called after a change, `actions.closed()` when the form is to be hidden. */
+  /**
+   * `actions.saved(event)` is called after a change, and `actions.closed()` when the form is to be hidden. After a conflict,
+   * `actions.refused()` reads the key again and calls `compare`, because the other write may have made the key secret.
+   */
   constructor(actions) {
     this.#actions = actions;
     whenSubmitted(byId('edit'), () => this.#save());
@@ -119,11 +122,11 @@ export class Editor {
   }
 
   async #readAgain() {
-    const key = this.#key;
-    const found = await read(key).catch((error) => (error.code === KEY_NOT_FOUND ? { node: null } : null));
-    if (key !== this.#key) return;
-    if (found) this.compare(found.node);
-    else showMessage(byId('edit-error'), 'The key was changed meanwhile, and cannot be read. Save again.');
+    try {
+      await this.#actions.refused();
+    } catch {
+      showMessage(byId('edit-error'), 'The key was changed meanwhile, and cannot be read. Save again.');
+    }
   }
 }
 

@@ -29,6 +29,7 @@ export class KeyPanel {
       if (event.node.modifiedIndex > (this.#node?.modifiedIndex ?? 0)) this.#update(event.node);
     },
     closed: () => this.#showForm(false),
+    refused: () => this.reload(),
   });
 
   constructor() {
@@ -151,9 +152,10 @@ export class KeyPanel {
   }
 
   #update(node) {
-    this.#node = node;
+    // A directory may have taken the name of the key.
+    this.#node = node?.dir ? null : node;
     this.#recorded.load();
-    if (!byId('edit').hidden) this.#editor.compare(node);
+    if (!byId('edit').hidden) this.#editor.compare(this.#node);
     this.#draw();
   }
 

@@ -98,10 +98,15 @@ export class Editor {
   /** @type {{value: string, lease: bigint} | null} The last write, until the form is edited again. */
   #sent = null;
   #close;
+  #reload;
 
-  /** @param {() => void} close Called when the form is saved or cancelled. */
-  constructor(close) {
+  /**
+   * @param {() => void} close Called when the form is saved or cancelled.
+   * @param {() => void} reload Reads the key after a conflict, and calls `compare`. The other write may have made the key secret.
+   */
+  constructor(close, reload) {
     this.#close = close;
+    this.#reload = reload;
     whenSubmitted(part('edit'), () => this.#save());
     part('edit').addEventListener('input', () => { this.#sent = null; });
     part('edit-cancel').addEventListener('click', close);
@@ -173,10 +178,10 @@ export class Editor {
     const key = this.#key;
     try {
       this.#sent = this.#fields.read();
-      const { isWritten, current } = await writeKey(key, this.#seen, this.#sent);
+      const { isWritten } = await writeKey(key, this.#seen, this.#sent);
       if (key !== this.#key) return;
       if (isWritten) this.#close();
-      else this.compare(current);
+      else this.#reload();
     } catch (error) {
       const result = isInconclusive(error) ? 'It is not yet known whether the key was saved' : 'Not saved';
       showMessage(part('edit-error'), `${result}: ${messageOf(error)}`);

@@ -34,10 +34,11 @@ export class Panel {
   /** @param {{changed: () => void, closed: () => void}} actions */
   constructor(actions) {
     this.#actions = actions;
-    this.#editor = new Editor(() => {
+    const close = () => {
       this.#showForm(false);
       actions.changed();
-    });
+    };
+    this.#editor = new Editor(close, actions.changed);
     this.#history = new History(actions.changed);
     part('key-edit').addEventListener('click', () => this.edit());
     part('key-delete').addEventListener('click', () => this.delete());

@@ -108,6 +108,17 @@ def test_files_of_the_user_etcd_stay_in_use_only_at_an_upgrade(host, action, is_
     assert (host.root / "etc/oxetcd").exists() != is_kept
 
 
+@pytest.mark.parametrize(("text", "is_3"), [("3\n", True), ("# For scripts.\n3 # etcd's\n", True), ("# Not 3\n2\n", False)])
+def test_the_new_directory_keeps_the_default_api(host, text, is_3):
+    host.run("sh", "-ec", GIVE_TO_ETCD)
+    (host.root / "etc/etcd/default-api").write_text(text)
+
+    host.run(SEPARATE, "upgrade")
+    assert (host.root / "etc/oxetcd").is_dir()
+    assert host.run("etcdctl", "--help") == host.run("env", f"ETCDCTL_DEFAULT_API={3 if is_3 else 2}", "etcdctl", "--help")
+    assert host.run("etcdctl", "--help") != host.run("env", f"ETCDCTL_DEFAULT_API={2 if is_3 else 3}", "etcdctl", "--help")
+
+
 def test_the_manual_moves_the_files_out_of_their_owners_reach(host):
     host.run("sh", "-ec", ANNOUNCER_OF_ETCD)
     host.run("sh", "-ec", "\n".join(["systemctl() { :; }", *guide_block("install/separate").lines]))

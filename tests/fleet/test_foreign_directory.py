@@ -126,6 +126,20 @@ def test_the_manual_moves_the_files_out_of_their_owners_reach(host):
     assert host.run("find", "/etc/oxetcd", "!", "-user", "root") == ""
 
 
+@pytest.mark.parametrize("place", ["etc", "run"])
+def test_no_drop_in_reads_the_foreign_directory_once_it_is_out_of_use(host, place):
+    drop_in = host.root / place / "systemd/system/etcd-announce@web.service.d/20-cloudinit.conf"
+    drop_in.parent.mkdir(parents=True)
+    drop_in.write_text("[Service]\nEnvironmentFile=-/etc/etcd/announce.d/%i.conf\n")
+    host.run("sh", "-ec", GIVE_TO_ETCD)
+
+    host.run(SEPARATE, "upgrade")
+    assert not (host.root / "etc/oxetcd").exists()
+
+    host.run("sh", "-ec", "\n".join(["systemctl() { :; }", *guide_block("install/separate").lines]))
+    assert drop_in.read_text() == "[Service]\nEnvironmentFile=-/etc/oxetcd/announce.d/%i.conf\n"
+
+
 def test_the_converter_writes_nothing_that_would_not_run(host, put):
     host.run("sh", "-ec", GIVE_TO_ETCD)
     assert "--to /etc/oxetcd" in run(*host.enter, "etcdctl", "hook", "convert", "/etc/confd", status=1)

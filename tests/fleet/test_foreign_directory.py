@@ -239,6 +239,16 @@ def test_the_check_passes_only_while_root_controls_the_directory(host, setup, st
     assert ("/etc/oxetcd" in said) == bool(status)
 
 
+@pytest.mark.parametrize(("setup", "is_warned"), [
+    ("mkdir /etc/etcd", False),
+    (GIVE_TO_ETCD, True),
+    (f"{GIVE_TO_ETCD}; mkdir /etc/oxetcd", False),
+])
+def test_the_package_of_a_member_warns_that_announcers_will_not_start(host, setup, is_warned):
+    host.run("sh", "-ec", setup)
+    assert ("no announcer starts" in host.run("sh", "-ec", '"$0" report 2>&1', OTHER_ETCD)) == is_warned
+
+
 @pytest.mark.parametrize(("package", "exempt"), [
     ("oxetcd", UNITS[:-1]),
     ("oxetcd-client", UNITS[2:-1]),

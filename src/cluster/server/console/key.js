@@ -29,7 +29,11 @@ export class KeyPanel {
       if (event.node.modifiedIndex > (this.#node?.modifiedIndex ?? 0)) this.#update(event.node);
     },
     closed: () => this.#showForm(false),
-    refused: () => this.reload(),
+    refused: async () => {
+      await this.reload();
+      // Announce the conflict again, even if the form already shows it.
+      if (!byId('edit').hidden) this.#editor.compare(this.#node);
+    },
   });
 
   constructor() {

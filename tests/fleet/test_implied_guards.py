@@ -194,6 +194,30 @@ def test_a_rollback_keeps_the_newer_expiring_value_of_its_change_once_that_has_v
     assert host.read() == "first\nn2"
 
 
+def test_a_repeated_rollback_brings_no_former_primary_back(rollout):
+    host = rollout.admin
+    host.put("first")
+    put_primary(host, "n1")
+    configure(host, template=TEMPLATE.replace(", 'none'", "")).start().wait_for("up to date", "first\nn1")
+
+    hold = host.flag("hold-bad")
+    host.put("bad")
+    host.wait_for_count("begins", "bad")
+    put_primary(host, "n2")
+
+    # The first attempt of the rollback has the new primary, and fails after that key has vanished.
+    rollback_hold, failure = host.flag("hold-first"), host.flag("fail-first")
+    hold.unlink()
+    host.wait_for_count("begins", "first", 2)
+    assert host.read() == "first\nn2"
+    remove_primary(host)
+    rollback_hold.unlink()
+
+    host.wait_for_count("begins", "first", 3)
+    assert host.read() == "first\nn2"
+    failure.unlink()
+
+
 def test_frequent_expiring_keys_do_not_keep_a_bad_value_from_failing(rollout):
     start(rollout)
     rollout.admin.put("wrong")

@@ -32,6 +32,8 @@ const FORMAT: u32 = 1;
 pub(crate) struct Release {
     pub(crate) digests: InputDigests,
     pub(crate) tree: Tree,
+    /// The keys that were rendered instead of `tree`, if it was combined with newer expiring keys.
+    pub(crate) refreshed: Option<Arc<Tree>>,
     /// The text of each template that is part of a local hook, by its destination.
     pub(crate) templates: BTreeMap<PathBuf, String>,
 }
@@ -68,6 +70,7 @@ impl Release {
                 expiring: tree.digest_expiring(),
             },
             tree: tree.clone(),
+            refreshed: None,
             templates,
         }
     }

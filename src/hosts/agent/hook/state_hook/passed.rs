@@ -53,7 +53,9 @@ impl Applier {
                 "the keys that last passed here can no longer be read; correct or undo the newer change",
             ))
         })?;
-        let mut tree = present.tree.with_permanent_keys_of(&release.tree);
+
+        let present_keys = present.refreshed.as_deref().unwrap_or(&present.tree);
+        let mut tree = present_keys.with_permanent_keys_of(&release.tree);
         // Keep the index, because the newer permanent keys are not applied.
         tree.index = self.record.index.min(tree.index);
         let tree = Arc::new(tree);
@@ -82,6 +84,7 @@ impl Applier {
                 expiring: present.digests.expiring.clone(),
                 ..passed
             },
+            refreshed: Some(tree),
             ..Release::clone(&release)
         }));
         Ok(prepared)
@@ -106,6 +109,7 @@ impl Applier {
             self.release = Some(Arc::new(Release {
                 digests: digests.clone(),
                 tree,
+                refreshed: None,
                 templates: self.record.templates.clone(),
             }));
         }

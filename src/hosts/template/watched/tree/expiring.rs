@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 
 use oxetcd_client::Event;
 
-use super::{Tree, clean, is_removal, is_within};
+use super::{Tree, TreeNode, clean, is_removal, is_within};
 use crate::watched::v3::Warnings;
 
 impl Tree {
@@ -63,8 +63,21 @@ impl Tree {
 
         for (part, present) in parts.iter_mut().zip(self.parts()) {
             for key in present.list_permanent_keys() {
-                if !past.is_permanent(key) {
-                    part.assume(key, None, warnings);
+                if past.is_permanent(key) {
+                    continue;
+                }
+
+                // Keep a key that has only lost its TTL or lease, because both trees have its value.
+                let earlier = past.find(key).and_then(|node| node.bytes());
+                match present.find(key) {
+                    Some(node) if node.bytes() == earlier => {
+                        part.store(TreeNode {
+                            is_transient: true,
+                            ..TreeNode::clone(node)
+                        });
+                        part.digest = OnceLock::new();
+                    }
+                    Some(_) | None => part.assume(key, None, warnings),
                 }
             }
 
@@ -204,6 +217,22 @@ mod tests {
             merged.without_expiring().to_state(),
             past.without_expiring().to_state()
         );
+    }
+
+    #[test]
+    fn a_key_that_has_only_lost_its_ttl_still_expires_in_an_earlier_release() {
+        let to_tree = |node: serde_json::Value| {
+            let root = json!({"key": "/a", "dir": true, "nodes": [node]});
+            Tree::new("/a", 1, Some(serde_json::from_value(root).expect("a node")))
+        };
+        let past = to_tree(json!({"key": "/a/ban", "value": "x", "ttl": 9}));
+
+        let merged = to_tree(json!({"key": "/a/ban", "value": "x"})).with_permanent_keys_of(&past);
+        assert_eq!(merged.list_expiring_keys(), ["/a/ban"]);
+
+        // Another value is a release, and must wait.
+        let merged = to_tree(json!({"key": "/a/ban", "value": "y"})).with_permanent_keys_of(&past);
+        assert!(merged.find("/a/ban").is_none());
     }
 
     #[test]

@@ -13,6 +13,7 @@ use super::codec::{
 use super::log::{AuditLog, PrefixOwner};
 use super::proofs::Proofs;
 use super::record::AuditRecord;
+use super::removals::DroppedRemovals;
 use crate::encoding::binary::{Malformed, Reader, put_bytes, put_length, put_number};
 use crate::encoding::hash;
 
@@ -173,8 +174,14 @@ impl AuditLog {
         }
         if reader.left() > 0 {
             self.last_retained = reader.number()?;
-            if !(1..=last_id).contains(&self.last_retained) {
+            let is_superfluous = self.last_retained == 0 && reader.left() == 0;
+            if is_superfluous || self.last_retained > last_id {
                 return Err(Malformed("the last retained change is invalid"));
+            }
+        }
+        if reader.left() > 0 {
+            for removals in Arc::make_mut(&mut self.dropped_removals) {
+                *removals = DroppedRemovals::decode(reader)?;
             }
         }
         fields.end()
@@ -226,8 +233,9 @@ fn encode_head(log: &AuditLog) -> Bytes {
         .any(|keyspace| keyspace.single_keys().len() > 0);
 
     // Each optional field needs all those before it.
-    let has_retained = log.last_retained > 0;
-    let writes_single_keys = has_single_keys || has_retained;
+    let has_removals = !log.dropped_removals.iter().all(DroppedRemovals::is_empty);
+    let writes_retained = log.last_retained > 0 || has_removals;
+    let writes_single_keys = has_single_keys || writes_retained;
     let writes_sites = !sites.is_empty() || writes_single_keys;
     if has_secrets || writes_sites {
         for known in &log.head.prefixes {
@@ -254,8 +262,13 @@ fn encode_head(log: &AuditLog) -> Bytes {
         }
     }
 
-    if has_retained {
+    if writes_retained {
         put_number(out, log.last_retained);
+    }
+    if has_removals {
+        for removals in log.dropped_removals.iter() {
+            removals.encode(out);
+        }
     }
     encoded.into()
 }

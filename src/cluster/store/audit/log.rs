@@ -14,6 +14,7 @@ use super::codec;
 use super::prefixes::{PrefixSet, is_at_or_below, list_ancestors};
 use super::proofs::Proofs;
 use super::record::{AuditRecord, LARGE_RECORD_BYTES_MAX, RECORD_BYTES_MAX, RecordClass};
+use super::removals::DroppedRemovals;
 use super::tracked::Tracked;
 use super::uploads::Uploads;
 use crate::encoding::hash;
@@ -85,6 +86,8 @@ pub(crate) struct AuditLog {
     /// The ID of the newest change that was ever retained, or 0. All changes of keys in the window
     /// have higher IDs.
     pub(super) last_retained: u64,
+    /// The removals in the dropped changes, indexed by [`Api`]. Empty below cluster version 10.
+    pub(super) dropped_removals: Arc<[DroppedRemovals; 2]>,
     /// The keys whose values were written by an authenticated caller. There is one set per
     /// keyspace, at index `api as usize`.
     pub(super) proofs: [Proofs; 2],

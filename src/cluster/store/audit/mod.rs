@@ -4,6 +4,7 @@
 //!
 //! - `record`, `log`: the audit records, and their storage.
 //! - `retention`: evicting old records, except those that rollouts need.
+//! - `removals`: where the evicted records removed keys.
 //! - `prefixes`: sets of key prefixes.
 //! - `tracked`: the prefixes and the single keys whose changes are recorded.
 //! - `keys`: a common interface to both keyspaces.
@@ -39,6 +40,7 @@ mod preview;
 mod proofs;
 mod query;
 mod record;
+mod removals;
 mod retention;
 mod secrets;
 mod single_key;

@@ -42,10 +42,16 @@ impl Store {
         let state = self.records.state();
 
         while let Some((id, encoded)) = self.audit.pop_excess(class, bytes_max) {
-            if retains && is_needed(state, id, &encoded) {
+            if !retains {
+                continue;
+            }
+
+            if is_needed(state, id, &encoded) {
                 self.audit.last_retained = id;
                 self.audit.push(class, id, encoded);
                 self.audit.trim_retained(state, bytes_max);
+            } else {
+                self.audit.note_removals(&encoded);
             }
         }
     }
@@ -80,7 +86,25 @@ impl AuditLog {
         }
 
         kept.sort_unstable();
-        queue.retain(|id| kept.binary_search(&id).is_ok());
+        let is_kept = |id: u64| kept.binary_search(&id).is_ok();
+        let dropped = queue.records.iter().filter(|(id, _)| !is_kept(*id));
+        let dropped = Vec::from_iter(dropped.map(|(_, encoded)| encoded.clone()));
+        queue.retain(is_kept);
+
+        for encoded in &dropped {
+            self.note_removals(encoded);
+        }
+    }
+
+    /// Remembers the keys that a dropped change has removed, or may have if it lacks their values.
+    fn note_removals(&mut self, encoded: &Bytes) {
+        let Ok(record) = decode_record(encoded) else {
+            return;
+        };
+        for diff in record.keys.iter().filter(|diff| diff.after.is_none()) {
+            let removals = &mut Arc::make_mut(&mut self.dropped_removals)[record.api as usize];
+            removals.insert(&diff.key, record.index);
+        }
     }
 }
 

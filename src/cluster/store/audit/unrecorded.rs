@@ -1,5 +1,5 @@
 //! Finds the changes of keys that the audit log lacks: those of keys with a TTL or a lease, of
-//! untracked keys, and of keys that did not fit into their record.
+//! untracked keys, of keys that did not fit into their record, and of dropped records.
 //!
 //! The search uses the v2 events and the old v3 versions. It affects no replicated state directly,
 //! so members may differ in how far back they can see.
@@ -29,7 +29,8 @@ type NetChanges = BTreeMap<String, NetChange>;
 
 impl Store {
     /// Lists the keys in `scope` whose values differ between the indexes `after` and `until`,
-    /// although no audit record accounts for that.
+    /// although no audit record accounts for that. Lists a root of `scope` in place of a removed key
+    /// whose name is no longer known.
     pub(super) fn search_unrecorded(
         &self,
         scope: &KeyScope,
@@ -52,8 +53,10 @@ impl Store {
             });
         }
         changes.retain(|key, change| change.before != change.after && scope.watches(api, key));
+
+        let mut keys = self.list_roots_with_lost_removals(scope, after);
         if changes.is_empty() {
-            return Vec::new();
+            return keys;
         }
 
         let recorded: BTreeSet<String> = self
@@ -64,7 +67,25 @@ impl Store {
             .map(|diff| diff.key.to_text().into_owned())
             .collect();
         changes.retain(|key, change| change.is_temporary || !recorded.contains(key));
-        changes.into_keys().collect()
+        keys.extend(changes.into_keys());
+        keys
+    }
+
+    /// Lists the roots of `scope` that may have lost a key since index `after`, although neither an
+    /// audit record nor an event shows that any more.
+    fn list_roots_with_lost_removals(&self, scope: &KeyScope, after: u64) -> Vec<String> {
+        let has_all_events = match scope.api {
+            Api::V2 => self.history.dropped() <= after,
+            Api::V3 => self.keyspace().compacted() <= after.cast_signed(),
+        };
+        if has_all_events {
+            return Vec::new();
+        }
+
+        let removals = &self.audit.dropped_removals[scope.api as usize];
+        let mut roots = scope.keys.clone();
+        roots.retain(|root| removals.may_include(root, after));
+        roots
     }
 
     fn compare_nodes(&self, root: &Path, after: u64, until: u64) -> NetChanges {

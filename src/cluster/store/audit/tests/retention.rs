@@ -134,6 +134,33 @@ fn only_the_changes_that_the_leader_has_a_record_of_or_may_undo_are_retained() {
 }
 
 #[test]
+fn a_dropped_removal_remains_a_possible_cause_of_a_failure() {
+    for api in APIS {
+        let mut site = Site::with_noise(ClusterVersion::V10, api);
+        site.put("/s/b", "needed", None);
+        let before_removal = site.store.position_in(api);
+        site.remove_all("/s/b");
+        let after_removal = site.store.position_in(api);
+
+        site.put("/noise/b", "1", None);
+        site.remove_all("/noise/b");
+        let innocent = site.write_change("/s/a", "fine", true);
+        site.keep_records(&[(innocent, open(true))]);
+        site.fill_window();
+        site.reload();
+        assert_eq!(site.list_site_changes(), [innocent]);
+
+        let scope = KeyScope::below(api, ["/s"]);
+        let list = |after| site.store.list_unrecorded_keys(&scope, after, u64::MAX);
+        assert!(!list(before_removal).is_empty());
+        assert!(list(after_removal).is_empty());
+
+        let removals = &site.store.audit.dropped_removals[api as usize];
+        assert!(removals.may_include("/s", before_removal));
+    }
+}
+
+#[test]
 fn a_member_that_loads_a_snapshot_with_gaps_evicts_like_the_others() {
     let mut site = Site::with_noise(ClusterVersion::V10, Api::V2);
     let first = site.write_change("/s/a", "1", true);

@@ -62,20 +62,22 @@ def test_an_expiring_key_is_followed_at_once_without_half_of_a_script(programs, 
     assert list_served(host)[-3:] == ["first-none", "first-n1", "whole-n1"]
 
 
-def test_a_key_that_loses_its_ttl_stays_in_the_file_while_that_write_waits(programs, processes):
+@pytest.mark.parametrize("value", ["a", "other"])
+def test_a_key_that_loses_its_ttl_stays_in_the_file_while_that_write_waits(programs, processes, value):
     member, host = start(programs, processes, "v2")
     put(member, "/config/app/ban1", "a", ttl=600)
     templates = [{"dest": str(host.file), "inline": "{{ get('/config/app/ban1', 'none') }}-{{ get('/config/app/ban2', 'none') }}"}]
     host.configure(wait=None, on_failure=None, templates=templates).wait_for("up to date", "a-none")
 
-    put(member, "/config/app/ban1", "a")
+    put(member, "/config/app/ban1", value)
     put(member, "/config/app/ban2", "b", ttl=600)
     while host.read() == "a-none":
         put(member, KEY, "busy")
         time.sleep(0.05)
 
-    host.wait_for("up to date", "a-b")
-    assert list_served(host)[-2:] == ["a-none", "a-b"]
+    host.wait_for("up to date", f"{value}-b")
+    served = list_served(host)
+    assert served[served.index("a-none"):] == list(dict.fromkeys(["a-none", "a-b", f"{value}-b"]))
 
 
 def test_a_stream_of_expiring_keys_is_followed_once_a_second(programs, processes):

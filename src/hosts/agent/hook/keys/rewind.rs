@@ -75,7 +75,7 @@ pub(crate) async fn read_past(
         let mut identified = tree.clone();
         if expiring == Expiring::Present {
             identified = tree.without_expiring();
-            tree = Tree::join(present.clone()).with_permanent_keys_of(&tree);
+            tree = Tree::join(present.clone()).with_permanent_keys_of(&tree, &[]);
             tree.index = wanted.index;
         }
 

@@ -75,6 +75,11 @@ impl Release {
         }
     }
 
+    /// Returns the keys from which the files were rendered.
+    pub(crate) fn rendered_keys(&self) -> &Tree {
+        self.refreshed.as_deref().unwrap_or(&self.tree)
+    }
+
     /// Reads the saved keys, if they are those of the release with these `digests`.
     pub(crate) fn load_keys(plan: &StatePlan, digests: &InputDigests) -> Option<Tree> {
         let saved: SavedRelease = saved_file::peek(&plan.release_path())?;

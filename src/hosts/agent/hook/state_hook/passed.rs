@@ -54,8 +54,10 @@ impl Applier {
             ))
         })?;
 
-        let present_keys = present.refreshed.as_deref().unwrap_or(&present.tree);
-        let mut tree = present_keys.with_permanent_keys_of(&release.tree);
+        let installed = self.installed.as_deref().unwrap_or(&*release);
+        let in_force = [installed.rendered_keys(), release.rendered_keys()];
+        let present_keys = present.rendered_keys();
+        let mut tree = present_keys.with_permanent_keys_of(&release.tree, &in_force);
         // Keep the index, because the newer permanent keys are not applied.
         tree.index = self.record.index.min(tree.index);
         let tree = Arc::new(tree);

@@ -14,6 +14,8 @@ pub(super) struct SettledKeys(RefCell<Option<Settled>>);
 
 struct Settled {
     tree: Arc<Tree>,
+    /// The keys of the last rendering, which may have newer expiring keys than `tree`.
+    rendered: Arc<Tree>,
     /// The feed's count of permanent changes that `tree` includes at least.
     permanent_version: u64,
 }
@@ -22,17 +24,19 @@ impl SettledKeys {
     pub(super) fn keep(&self, tree: &Arc<Tree>, permanent_version: u64) {
         self.0.replace(Some(Settled {
             tree: Arc::clone(tree),
+            rendered: Arc::clone(tree),
             permanent_version,
         }));
     }
 
     /// Returns the expiring keys of `latest` with the settled permanent keys, if newer ones are pending.
     pub(super) fn hold_back(&self, latest: &Tree, feed: &FeedState) -> Option<Arc<Tree>> {
-        let settled = self.0.borrow();
+        let mut settled = self.0.borrow_mut();
         let Settled {
             tree,
+            rendered,
             permanent_version,
-        } = settled.as_ref()?;
+        } = settled.as_mut()?;
 
         // After an interruption, the earlier keys may be those of another cluster, or lost in a restore.
         let is_continuous =
@@ -42,8 +46,9 @@ impl SettledKeys {
         }
 
         // Keep the index, because the hook must not report the pending writes as applied.
-        let mut mixed = latest.with_permanent_keys_of(tree);
+        let mut mixed = latest.with_permanent_keys_of(tree, &[&**rendered]);
         mixed.index = tree.index;
-        Some(Arc::new(mixed))
+        *rendered = Arc::new(mixed);
+        Some(Arc::clone(rendered))
     }
 }

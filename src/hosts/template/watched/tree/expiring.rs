@@ -5,9 +5,11 @@
 
 use std::sync::OnceLock;
 
+use bytes::Bytes;
+
 use oxetcd_client::Event;
 
-use super::{Tree, TreeNode, clean, is_removal, is_within};
+use super::{Tree, clean, is_removal, is_within};
 use crate::watched::v3::Warnings;
 
 impl Tree {
@@ -57,7 +59,10 @@ impl Tree {
     }
 
     /// Returns a tree with the expiring keys of this one, and the permanent keys of `past`.
-    pub fn with_permanent_keys_of(&self, past: &Self) -> Self {
+    ///
+    /// A key that has become permanent since `past` still counts as expiring, with its value in force.
+    /// That is its value in the first tree of `in_force` in which it is not permanent.
+    pub fn with_permanent_keys_of(&self, past: &Self, in_force: &[&Self]) -> Self {
         let warnings = &mut Warnings::default();
         let mut parts = self.parts().to_vec();
 
@@ -67,18 +72,18 @@ impl Tree {
                     continue;
                 }
 
-                // Keep a key that has only lost its TTL or lease, because both trees have its value.
+                let written = present.find(key).and_then(|node| node.bytes());
                 let earlier = past.find(key).and_then(|node| node.bytes());
-                match present.find(key) {
-                    Some(node) if node.bytes() == earlier => {
-                        part.store(TreeNode {
-                            is_transient: true,
-                            ..TreeNode::clone(node)
-                        });
-                        part.digest = OnceLock::new();
-                    }
-                    Some(_) | None => part.assume(key, None, warnings),
-                }
+                let held = match in_force.iter().find(|tree| !tree.is_permanent(key)) {
+                    Some(tree) => tree.find(key).and_then(|node| node.bytes()),
+                    None if written == earlier => written,
+                    // The value in `past` may be outdated, such as a former primary.
+                    None => None,
+                };
+
+                let value = held.map(Bytes::copy_from_slice);
+                part.write(key.as_bytes(), value.as_ref(), value.is_some(), warnings);
+                part.digest = OnceLock::new();
             }
 
             for key in past.list_permanent_keys() {
@@ -210,7 +215,7 @@ mod tests {
             {"key": "/a/leader", "value": "n2", "ttl": 9},
         ]));
 
-        let merged = present.with_permanent_keys_of(&past);
+        let merged = present.with_permanent_keys_of(&past, &[]);
         assert_eq!(merged.digest(), expected.digest());
         assert_eq!(merged.digest_expiring(), present.digest_expiring());
         assert_eq!(
@@ -220,18 +225,33 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_has_only_lost_its_ttl_still_expires_in_an_earlier_release() {
+    fn a_key_that_has_lost_its_ttl_still_expires_in_an_earlier_release() {
         let to_tree = |node: serde_json::Value| {
             let root = json!({"key": "/a", "dir": true, "nodes": [node]});
             Tree::new("/a", 1, Some(serde_json::from_value(root).expect("a node")))
         };
         let past = to_tree(json!({"key": "/a/ban", "value": "x", "ttl": 9}));
 
-        let merged = to_tree(json!({"key": "/a/ban", "value": "x"})).with_permanent_keys_of(&past);
+        let merged =
+            to_tree(json!({"key": "/a/ban", "value": "x"})).with_permanent_keys_of(&past, &[]);
         assert_eq!(merged.list_expiring_keys(), ["/a/ban"]);
 
         // Another value is a release, and must wait.
-        let merged = to_tree(json!({"key": "/a/ban", "value": "y"})).with_permanent_keys_of(&past);
+        let present = to_tree(json!({"key": "/a/ban", "value": "z"}));
+        let merged = present.with_permanent_keys_of(&past, &[]);
+        assert!(merged.find("/a/ban").is_none());
+
+        // Meanwhile the value in force stays, even after a failed trial of the release.
+        let refreshed = to_tree(json!({"key": "/a/ban", "value": "y", "ttl": 9}));
+        for in_force in [[&refreshed, &past], [&present, &refreshed]] {
+            let merged = present.with_permanent_keys_of(&past, &in_force);
+            assert_eq!(merged.digest(), refreshed.digest());
+            assert_eq!(merged.list_expiring_keys(), ["/a/ban"]);
+        }
+
+        // A key that has expired does not come back.
+        let expired = Tree::empty("/a", Api::V2, 1);
+        let merged = present.with_permanent_keys_of(&past, &[&expired, &past]);
         assert!(merged.find("/a/ban").is_none());
     }
 

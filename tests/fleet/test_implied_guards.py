@@ -3,6 +3,7 @@
 import json
 import os
 import tempfile
+import time
 from pathlib import Path
 
 import pytest
@@ -454,6 +455,25 @@ def test_a_hook_beyond_the_limit_works_without_turns_and_regains_them_before_a_c
     rollout.wait_for_halt()
     host.wait_for("rolled back", "second\nnone")
     assert "takes no turns" not in host.hook("status")
+
+
+@pytest.mark.parametrize("rollout", ["v3"], indirect=True)
+def test_a_hook_that_is_refused_at_its_restart_waits_for_the_end_of_a_halt(rollout):
+    for number in range(256):
+        send_step(rollout, f"other{number}", {"kind": "applied", "view": {"index": 1, "state": "x", "content": "x"}})
+    start(rollout)
+
+    host = rollout.admin
+    host.kill()
+    host.put("wrong")
+    rollout.wait_for_halt()
+    host.start()
+    wait_for(lambda: "256 rollouts of one host" in json.dumps(host.read_status()), "its turn is refused")
+    time.sleep(2)
+    assert host.count("begins", "wrong") == 0
+
+    host.put("second")
+    host.wait_for("up to date", "second\nnone")
 
 
 def test_a_host_without_a_daemon_takes_no_turns_and_says_so(programs, processes):

@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 use oxetcd_base::util::digest::digest;
-use oxetcd_client::Client;
+use oxetcd_client::{Client, RecordError};
 use oxetcd_fleet::rollout::Group;
 use oxetcd_hookfile::schema::directory::{HookDirectory, PrintLine};
 use oxetcd_hookfile::schema::file::Hook;
@@ -148,6 +148,14 @@ pub(crate) fn to_group(name: &str, subject: &Subject) -> Group {
         key: subject.key.clone(),
         hook: name.to_owned(),
     }
+}
+
+/// Returns whether the rollout `group` is halted or paused. The host need not take part in it.
+pub(crate) async fn is_held(client: &Client, group: &Group) -> Result<bool, RecordError> {
+    let overview = client.fetch_rollouts().await?;
+    Ok(overview.rollouts.iter().any(|rollout| {
+        rollout.group == *group && (rollout.halt.is_some() || rollout.paused_at.is_some())
+    }))
 }
 
 /// Unregisters this host from rollouts that its hooks no longer use. Runs at startup and whenever

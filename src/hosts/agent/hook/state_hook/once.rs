@@ -35,7 +35,7 @@ use crate::hook::record::error::StateError;
 use crate::hook::record::good::FileSet;
 use crate::hook::record::inheritance::inherit_pending_command;
 use crate::hook::record::lock_file;
-use crate::hook::record::registration::to_group;
+use crate::hook::record::registration::{is_held, to_group};
 use crate::hook::record::state_file::{RecordFile, RenderRecord};
 use crate::hook::record::unchecked::has_unchecked_files;
 use crate::hook::render::empty_source::wait_for_sources;
@@ -364,17 +364,9 @@ async fn check_rollout(applier: &Applier, prepared: &Prepared) -> Result<(), Onc
 
 /// Fails if the rollout of a hook with implied turns is known to be halted or paused.
 async fn check_halt(applier: &Applier) -> Result<(), OnceError> {
-    // Ignore an error, because the host may be unable to take turns at all.
-    let Ok(overview) = applier.client.fetch_rollouts().await else {
-        return Ok(());
-    };
-
     let group = to_group(&applier.plan.name, &applier.plan.subject);
-    let mut rollouts = overview
-        .rollouts
-        .iter()
-        .filter(|listed| listed.group == group);
-    if rollouts.any(|rollout| rollout.halt.is_some() || rollout.paused_at.is_some()) {
+    // Ignore an error, because the host may be unable to take turns at all.
+    if is_held(&applier.client, &group).await.unwrap_or(false) {
         return Err(OnceError::blocked(
             "the rollout is halted or paused; see etcdctl rollout status, or start etcd-hooks.service",
         ));

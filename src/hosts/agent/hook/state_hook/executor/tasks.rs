@@ -26,7 +26,7 @@ impl Executor {
         self.turn
             .take_step(&self.applier, &mut self.deployer, request)
             .await;
-        self.forgo_refused_turns();
+        Box::pin(self.forgo_refused_turns()).await;
 
         let status = self.deployer.machine().status();
         if is_ask && matches!(status, Status::Waiting(Obstacle::Halted { .. })) {

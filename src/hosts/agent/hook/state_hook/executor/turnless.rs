@@ -6,10 +6,10 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use oxetcd_client::{Client, Fault, RecordError};
-use oxetcd_fleet::rollout::{HookFacts, Request, RolloutStep, View};
+use oxetcd_fleet::rollout::{Group, HookFacts, Request, RolloutStep, View};
 
 use super::Executor;
-use crate::hook::record::registration::to_group;
+use crate::hook::record::registration::{is_held, to_group};
 use crate::hook::render::prepare::Prepared;
 
 /// The time for which a change waits to learn whether the cluster still refuses the turns.
@@ -44,7 +44,7 @@ impl Exclusion {
 
 impl Executor {
     /// Makes the hook exit and start again without its implied turns, if the last step has ruled them out.
-    pub(super) fn forgo_refused_turns(&mut self) {
+    pub(super) async fn forgo_refused_turns(&mut self) {
         let implied = &self.applier.plan.implied;
         let (Some(exclusion), Some(prepared), true) = (
             self.turn.exclusion.take(),
@@ -58,6 +58,7 @@ impl Executor {
         let is_at_other_server =
             (prepared.release.as_ref()).is_some_and(|release| !release.tree.is_oxetcd);
         let has_taken_part = self.deployer.machine().queue_status().is_some();
+        let may_see_rollout = matches!(exclusion, Exclusion::NoWorker | Exclusion::Other(_));
         let reason = match exclusion {
             // Wait for the end of a later refusal, or it would let this host pass a halt.
             Exclusion::NoWorker | Exclusion::Other(_) if has_taken_part => return,
@@ -73,6 +74,13 @@ impl Executor {
             Exclusion::Other(reason) => reason,
             Exclusion::OtherServer | Exclusion::Unauthorized => return,
         };
+
+        // A hook that has just started does not know whether it took part before, so look for a halt.
+        let plan = &self.applier.plan;
+        let group = to_group(&plan.name, &plan.rollout_subject);
+        if may_see_rollout && may_be_held(&self.applier.client, &group).await {
+            return;
+        }
 
         self.print(&format!("taking no turns: {reason}"));
         implied.set_turn_refusal(Some(reason));
@@ -118,6 +126,15 @@ impl Executor {
         plan.implied.set_turn_refusal(None);
         self.code = Some(0);
         true
+    }
+}
+
+/// Returns whether the rollout is halted or paused, or the cluster cannot tell at the moment.
+async fn may_be_held(client: &Client, group: &Group) -> bool {
+    match timeout(INQUIRY_TIMEOUT, is_held(client, group)).await {
+        Ok(Ok(held)) => held,
+        Ok(Err(error)) => error.fault() == Fault::Unavailable,
+        Err(_) => true,
     }
 }
 

@@ -30,3 +30,12 @@ def test_a_wait_is_refused_if_it_cannot_see_the_callers_hook(programs, processes
 
     assert "no --wait or automatic undo includes this host" in ctl(unseen, "hook", "status")
     assert "warning" not in ctl(seen, "hook", "status")
+
+
+def test_a_wait_that_finds_no_hook_names_a_missing_socket(programs, processes):
+    member = Fleet(programs, processes, 1, logging=()).members[0].start().wait_until_served()
+
+    for endpoint, lacks_socket in (f"http://127.0.0.1:{member.port}", True), (f"unix://{member.socket}", False):
+        refusal = run(programs / "etcdctl", "--no-sync", "-C", endpoint, "set", "/config/app/value", "x", "--wait", status=REFUSED)
+        assert "no hook watches /config/app/value" in refusal
+        assert ("-unix-socket" in refusal) == lacks_socket

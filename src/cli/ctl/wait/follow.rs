@@ -38,6 +38,9 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// It applies even if `--timeout` is shorter.
 pub(super) const CONFIRMATION_MIN: Duration = Duration::from_secs(2);
 
+const SOCKET_HINT: &str = "hint: hooks report only through the unix socket of their host's daemon, and none was found here. \
+If you started etcd by hand, add -unix-socket PATH, and run the hooks with ETCDCTL_STATUS_SOCKET=PATH";
+
 /// The state hooks that a command waits for.
 pub(crate) struct AwaitedHooks {
     pub(crate) selection: RolloutSelection,
@@ -410,5 +413,17 @@ async fn refuse_unwatched(
             query.api.name()
         );
     }
-    Exit::refused(to_line(&format!("{text}: see etcdctl host list")))
+
+    let refusal = Exit::refused(to_line(&format!("{text}: see etcdctl host list")));
+    let is_explained = !progress.hooks.is_empty() || !elsewhere.hooks.is_empty();
+    if !is_explained && Box::pin(lacks_daemon_socket(session)).await {
+        return refusal.with_note(SOCKET_HINT);
+    }
+    refusal
+}
+
+/// Returns whether the command uses a daemon on this host, but cannot find its unix socket.
+async fn lacks_daemon_socket(session: &Session) -> bool {
+    let daemon = session.client.local_daemon();
+    !daemon.endpoints().is_empty() && daemon.find_socket_in(&session.client).await.is_none()
 }

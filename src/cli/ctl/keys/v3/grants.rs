@@ -6,6 +6,8 @@ use bytes::Bytes;
 use serde_json::Value;
 use tokio::time::timeout;
 
+use oxetcd_base::access::ranges::KeyRange;
+use oxetcd_base::api::Api;
 use oxetcd_base::proto::{OpRequest, RangeRequest, TxnRequest};
 use oxetcd_client::v3::prefix_end;
 use oxetcd_client::{Client, Request};
@@ -18,6 +20,12 @@ const STATUS_PATH: &str = "/mod/dashboard/status";
 
 /// The timeout for all requests that a hint needs.
 const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A host is shown only the prefixes of hooks that it may read, so there may be others.
+const WRITE_CAUTION: &str = "never grant write access below a prefix of hooks-from, because hooks run as root; etcdctl doctor checks that";
+
+/// A host may not read its own role, and so cannot know its earlier grants.
+const READ_CAUTION: &str = "if the role may already write exactly these keys, grant readwrite, because read would replace that right";
 
 /// The right to a key, or to a range of keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,6 +73,16 @@ impl Grant {
         })
     }
 
+    /// Returns whether this grant allows writing a key below `prefix`.
+    fn may_write_below(&self, prefix: &str) -> bool {
+        let directory = format!("{}/", prefix.trim_end_matches('/')).into_bytes();
+        let range = KeyRange {
+            key: self.key.clone(),
+            end: self.range_end.clone(),
+        };
+        self.may_write && (self.key.starts_with(&directory) || range.contains(&directory))
+    }
+
     async fn is_readable(&self, client: &Client) -> bool {
         let request = RangeRequest {
             key: self.key.clone(),
@@ -104,22 +122,40 @@ pub(super) async fn suggest(client: &Client, grants: &[Grant]) -> Option<String>
         let status: Value = serde_json::from_slice(&answer.body).ok()?;
         let role = quote_for_shell(status["certificate"]["role"].as_str()?);
 
+        let groups = client.fetch_hook_groups().await.unwrap_or_default();
+        for group in groups.iter().filter(|group| group.api == Api::V3) {
+            let prefix = &group.prefix;
+            if grants.iter().any(|grant| grant.may_write_below(prefix)) {
+                return Some(format!(
+                    "hint: the role {role} must not write below {prefix}, because hosts run the hooks there as root; write them on a member"
+                ));
+            }
+        }
+
         let mut commands = Vec::new();
+        let mut cautions = Vec::new();
         for grant in grants {
             if grant.may_write || !grant.is_readable(client).await {
                 let arguments = grant.to_arguments()?;
                 commands.push(format!(
                     "  etcdctl role grant-permission {role} {arguments}"
                 ));
+                cautions.push(if grant.may_write {
+                    WRITE_CAUTION
+                } else {
+                    READ_CAUTION
+                });
             }
         }
         if commands.is_empty() {
             return None;
         }
 
+        cautions.dedup();
         Some(format!(
-            "hint: this host has the role {role}; to allow this on all hosts with that role, run as root on a member:\n{}",
-            commands.join("\n")
+            "hint: this host has the role {role}; to allow this on all hosts with that role, run as root on a member:\n{}\nhint: {}",
+            commands.join("\n"),
+            cautions.join("\nhint: ")
         ))
     };
     timeout(TIMEOUT, suggesting).await.ok().flatten()
@@ -128,6 +164,23 @@ pub(super) async fn suggest(client: &Client, grants: &[Grant]) -> Option<String>
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_write_grant_that_reaches_below_a_prefix_endangers_its_hooks() {
+        for (key, range_end, expected) in [
+            ("/hooks/all/web", "", true),
+            ("/hooks/", "/hooks0", true),
+            ("/a", "\0", true),
+            ("/hooks/all", "", false),
+            ("/hooks/allowed", "", false),
+            ("/a", "/hooks/all/", false),
+        ] {
+            let (key, range_end) = (Bytes::from(key), Bytes::from(range_end));
+            let write = Grant::write(&key, &range_end);
+            assert_eq!(write.may_write_below("/hooks/all"), expected, "{write:?}");
+            assert!(!Grant::read(&key, &range_end).may_write_below("/hooks/all"));
+        }
+    }
 
     #[test]
     fn a_grant_has_the_range_of_its_command() {

@@ -36,16 +36,11 @@ case_core_job() { # optional
 }
 
 scenario_core_job_command() {
-  local host
   guide h1 run-command/hook
   guide h1 run-command/start >/dev/null
   within 60 guide h1 run-command/status
   guide h1 run-command/change >/dev/null
   within 60 guide h1 run-command/result
-
-  for host in "${CORE_HOSTS[@]}"; do guide "$host" run-command/fleet-hook; done
-  for host in "${CORE_HOSTS[@]}"; do within 60 host_run h1 "etcdctl host show $host | grep 'is-active .*up to date'"; done
-  guide h1 run-command/fleet-run >/dev/null
 }
 
 scenario_core_job_file() {

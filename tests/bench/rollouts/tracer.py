@@ -14,6 +14,8 @@ from .hosts import Host, call
 
 # The arguments of the processes that stay. The pages of any other process are unmapped when it exits.
 SERVICES = {"/usr/bin/etcd", "/usr/bin/etcdctl announce", "/usr/bin/etcdctl hook run --all"}
+# The first arguments of the short processes that a change waits for. Each of their page faults delays it.
+COMMANDS = ("etcdctl --render-templates", "/usr/bin/etcdctl set")
 
 # From ptrace(2) and wait(2).
 PEEKUSER, POKEUSER, CONT, SEIZE = 3, 6, 7, 0x4206
@@ -79,6 +81,7 @@ class Tracer(threading.Thread):
         self.init = int(call("host_init", host.name))
         self.coverage = {name: Coverage(program) for name, program in programs.items()}
         self.traced_services: set[str] = set()
+        self.traces_commands = False
 
         self.has_attached = threading.Event()
         self.start()
@@ -117,10 +120,13 @@ class Tracer(threading.Thread):
     def handle_exec(self, process: int) -> None:
         command = Path(f"/proc/{process}/cmdline").read_text(errors="replace").replace("\0", " ").strip()
         if command in SERVICES:
-            name, base = find_program(process)
-            with open(f"/proc/{process}/mem", "r+b", buffering=0) as memory:
-                self.coverage[name].set_breakpoints(memory.fileno(), base)
             self.traced_services.add(command)
+        elif not (self.traces_commands and command.startswith(COMMANDS)):
+            return
+
+        name, base = find_program(process)
+        with open(f"/proc/{process}/mem", "r+b", buffering=0) as memory:
+            self.coverage[name].set_breakpoints(memory.fileno(), base)
 
 
 def find_program(thread: int) -> tuple[str, int]:

@@ -60,9 +60,7 @@ impl FailureReporter {
             status.failure = Some(failure.clone());
         });
         // A client asks for the cause as soon as the change has failed.
-        if applier.plan.is_service() {
-            self.notify.report_soon();
-        }
+        self.notify.report_soon();
         failure
     }
 

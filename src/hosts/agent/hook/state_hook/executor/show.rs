@@ -196,6 +196,7 @@ impl Executor {
 
             if let Some(progress) = &mut status.progress {
                 let applied_before = progress.applied;
+                let failure_before = progress.failure.clone();
                 if is_service {
                     self.show_effect(progress);
                 } else {
@@ -205,7 +206,7 @@ impl Executor {
                 change(progress);
 
                 // The outcome of a change depends on this report.
-                if progress.applied > applied_before {
+                if progress.applied > applied_before || progress.failure != failure_before {
                     self.notify.report_soon();
                 }
             }

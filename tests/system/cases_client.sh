@@ -277,7 +277,7 @@ case_client_rpm() { # optional
 client_give_to_etcd() { host_run h1 'mkdir -p /etc/etcd; chown etcd: /etc/etcd; chmod 0700 /etc/etcd'; }
 
 # /etc/etcd belongs to the user etcd. The guide works all the same, and no file of that user reaches a process of root.
-case_client_foreign() { # optional
+case_foreign_owner() { # optional
   client_boot_etcd
   client_write_confd
   client_give_to_etcd
@@ -305,7 +305,7 @@ case_client_foreign() { # optional
 }
 
 # Hooks that were in /etc/etcd before its owner changed are named in time, and the manual's commands move them.
-scenario_client_foreign_later() {
+scenario_foreign_owner_later() {
   succeeds 'systemctl stop etcd-hooks; rm -r /etc/etcd; mv /etc/oxetcd /etc/etcd; systemctl daemon-reload; systemctl start etcd-hooks'
   within 30 client_is_up_to_date
   client_give_to_etcd

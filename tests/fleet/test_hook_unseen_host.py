@@ -32,6 +32,19 @@ def test_a_wait_is_refused_if_it_cannot_see_the_callers_hook(programs, processes
     assert "warning" not in ctl(seen, "hook", "status")
 
 
+def test_a_job_on_a_worker_waits_through_the_members_endpoint(programs, processes):
+    fleet = Fleet(programs, processes, 1, logging=())
+    member = fleet.members[0].start().wait_until_served()
+    worker = fleet.start_worker("worker", None).wait_until_served()
+    host = HookHost(programs, processes, "worker", f"unix://{worker.socket}")
+    host.put("one")
+    host.configure().start().wait_for("up to date", "one")
+
+    job = ["env", f"ETCDCTL_STATUS_SOCKET={worker.socket}", programs / "etcdctl", "-C", f"http://127.0.0.1:{member.port}"]
+    printed = run("unshare", "--mount", "sh", "-ec", ON_HOST, host.state, *job, "set", "/config/app/value", "two", "--wait")
+    assert "worker: applied" in printed
+
+
 def test_a_wait_that_finds_no_hook_names_a_missing_socket(programs, processes):
     member = Fleet(programs, processes, 1, logging=()).members[0].start().wait_until_served()
 

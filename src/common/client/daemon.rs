@@ -105,7 +105,8 @@ impl Client {
     /// Returns the cluster's id, and asks for it if no response had it so far.
     pub async fn fetch_cluster_id(&self) -> Option<String> {
         if self.cluster_id().is_none() {
-            let _ = self.send(&Request::page("/v2/machines")).await;
+            // A worker forwards this request. It answers those for the members itself, without the id.
+            let _ = self.send(&Request::page("/version")).await;
         }
         self.cluster_id()
     }

@@ -104,6 +104,8 @@ scenario_site_crashed_leader() {
 site_empty_members() {
   local host
   for host in h1 h2 h3; do guide "$host" backup/empty; done
+  # The next cluster does not know the job's lock, so the guide has the reader wait until the job has stopped.
+  for host in h4 h5; do within 30 host_run "$host" "! pgrep -fx 'sleep infinity'"; done
 }
 
 # site_check_boot_alone HOST PAGE: reboot a backend while no member runs, and check that it serves the page again.

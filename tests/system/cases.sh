@@ -191,7 +191,8 @@ case_documents() {
   [[ $reason = *"discovery.etcd.io is gone"* ]] || fail "the status is $reason"
 
   # Fedora's file, a misspelled variable, and an address of another host.
-  host_run h1 'rm -rf /run/systemd/system/etcd.service.d /run/etcd-cloudinit; systemctl daemon-reload
+  # The member would refuse its default directory while the earlier one has its keys.
+  host_run h1 'rm -rf "/srv/my data" /run/systemd/system/etcd.service.d /run/etcd-cloudinit; systemctl daemon-reload
     echo "ETCD_NAME=f" >/etc/etcd/etcd.conf; echo "ETCD_ADRESS=x" >>/etc/default/etcd; systemctl start etcd' && fail "it started"
   is 78 host_run h1 systemctl show -P ExecMainStatus etcd
   host_run h1 'sed -i s/ETCD_ADRESS=x/ETCD_BIND_ADDR=192.0.2.1/ /etc/default/etcd; systemctl reset-failed; timeout 3 systemctl start etcd' && fail "it started"

@@ -246,16 +246,16 @@ impl Executor {
 
 /// Records the present failure of a hook without `rollout`, if the host has its earlier files.
 fn note_harmless_failure(progress: &mut HookProgress, status: &Status) {
-    let phase = match status {
-        Status::RolledBack(_) => Phase::RolledBack,
-        Status::Rejected(_) => Phase::Rejected,
-        Status::Failed(_) => {
-            progress.harmless_failure = None;
-            return;
-        }
-        Status::UpToDate | Status::Changing | Status::Waiting(_) | Status::Unreachable(_) => return,
-    };
+    match status {
+        Status::RolledBack(_) => mark_harmless(progress, Phase::RolledBack),
+        Status::Rejected(_) => mark_harmless(progress, Phase::Rejected),
+        Status::Failed(_) => progress.harmless_failure = None,
+        Status::UpToDate | Status::Changing | Status::Waiting(_) | Status::Unreachable(_) => {}
+    }
+}
 
+/// Records that the present failure has left the earlier files in place. With turns, the hook's steps say that.
+pub(super) fn mark_harmless(progress: &mut HookProgress, phase: Phase) {
     if let Some(failure) = &progress.failure
         && !progress.has_rollout
     {

@@ -2,10 +2,12 @@
 
 use std::time::Instant;
 
+use oxetcd_fleet::rollout::Phase;
 use oxetcd_rollout::host::TrialOutcome;
 use oxetcd_rollout::host::deployer::{Fault, FaultKind, Trial, TrialKind, end_attempt};
 
 use super::packages::explain_held_daemons;
+use super::show::mark_harmless;
 use super::{Executor, Passed};
 use crate::hook::install::deploy::ApplyError;
 use crate::hook::install::writable::is_disk_read_only;
@@ -189,6 +191,8 @@ impl Executor {
 
         if result.is_ok() {
             self.keep_passed(None);
+            // If an undo has arrived meanwhile, the hook's status never becomes `rolled back`.
+            self.update_progress(|progress| mark_harmless(progress, Phase::RolledBack));
         }
         self.finish(trial, result);
         self.observe().await;

@@ -6,6 +6,7 @@ import time
 import pytest
 from fixture.fleet import Fleet, request
 from fixture.hooks import HookHost
+from fixture.processes import wait_for
 
 KEY = "/config/app/value"
 JSON = {"Content-Type": "application/json"}
@@ -75,7 +76,7 @@ def test_a_key_that_loses_its_ttl_stays_in_the_file_while_that_write_waits(progr
         put(member, KEY, "busy")
         time.sleep(0.05)
 
-    host.wait_for("up to date", f"{value}-b")
+    wait_for(lambda: f"{value}-b" in list_served(host), "the command has run for the permanent key")
     served = list_served(host)
     assert served[served.index("a-none"):] == list(dict.fromkeys(["a-none", "a-b", f"{value}-b"]))
 

@@ -112,7 +112,8 @@ def test_a_wrong_first_version_stops_at_one_host_and_can_be_corrected(pair):
     [(host, *first), second] = pair.read_steps()
     assert (first, second) == (["wrong", "A1"], (host, "wrong", ""))
 
-    assert sorted(pair.change(pair.to_hook())) == pair.on_each("start", "A1")
+    # That command has failed too, so the host first completes its rollback with the corrected one.
+    assert sorted(pair.change(pair.to_hook())) == sorted([(host, "start", ""), *pair.on_each("start", "A1")])
 
 
 def test_a_rollback_that_a_crash_has_interrupted_needs_no_cluster(programs, processes):

@@ -92,7 +92,9 @@ def test_a_failed_second_run_fails_the_change_and_keeps_the_old_file(programs, p
 
     printed = site.start_job(site.to_hooks(file="b.pem", tls=tls)).finish(5)
     assert "only the removal of its old files has failed" in printed
-    assert (site.hosts[0].folder / "a.pem").read_text() == "A1"
+    # Each retry takes the file away for as long as its check runs.
+    kept = site.hosts[0].folder / "a.pem"
+    assert wait_for(lambda: kept.exists() and kept.read_text(), "the old file is kept") == "A1"
 
 
 def test_waits_failures_undos_and_a_new_host(programs, processes):

@@ -68,6 +68,10 @@ impl ChangeHistory for Store {
         self.search_unrecorded(scope, after, until)
     }
 
+    fn may_have_dropped_removal(&self, scope: &KeyScope, after: u64) -> bool {
+        self.search_dropped_removals(scope, after)
+    }
+
     fn list_reassignments(&self, id: u64) -> Vec<Reassignment> {
         let record = self.audit.find(id).unwrap_or_default();
         self.compare_assignments(&record)

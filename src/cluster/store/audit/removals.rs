@@ -25,6 +25,15 @@ impl DroppedRemovals {
     pub(super) fn insert(&mut self, key: &[u8], index: u64) {
         let mut prefix = [key, b"/"].concat();
         prefix.truncate(PREFIX_BYTES_MAX);
+        self.insert_prefix(prefix, index);
+    }
+
+    /// Records that any key may have been removed at `index`.
+    pub(super) fn insert_unknown(&mut self, index: u64) {
+        self.insert_prefix(Vec::new(), index);
+    }
+
+    fn insert_prefix(&mut self, prefix: Vec<u8>, index: u64) {
         let last = self.prefixes.entry(prefix).or_default();
         *last = index.max(*last);
 
@@ -114,6 +123,16 @@ mod tests {
                 "{root} {after}"
             );
         }
+    }
+
+    #[test]
+    fn an_unknown_removal_may_be_of_any_key() {
+        let mut removals = DroppedRemovals::default();
+        removals.insert_unknown(7);
+
+        assert!(removals.may_include("/config", 6));
+        assert!(removals.may_include("app", 6));
+        assert!(!removals.may_include("/config", 7));
     }
 
     #[test]

@@ -96,7 +96,7 @@ impl AuditLog {
         }
     }
 
-    /// Remembers the keys that a dropped change has removed, or may have if it lacks their values.
+    /// Remembers the keys that a dropped change has removed, or may have if it lacks their values or names.
     fn note_removals(&mut self, encoded: &Bytes) {
         let Ok(record) = decode_record(encoded) else {
             return;
@@ -104,6 +104,10 @@ impl AuditLog {
         for diff in record.keys.iter().filter(|diff| diff.after.is_none()) {
             let removals = &mut Arc::make_mut(&mut self.dropped_removals)[record.api as usize];
             removals.insert(&diff.key, record.index);
+        }
+        if record.is_truncated {
+            let removals = &mut Arc::make_mut(&mut self.dropped_removals)[record.api as usize];
+            removals.insert_unknown(record.index);
         }
     }
 }

@@ -29,8 +29,7 @@ type NetChanges = BTreeMap<String, NetChange>;
 
 impl Store {
     /// Lists the keys in `scope` whose values differ between the indexes `after` and `until`,
-    /// although no audit record accounts for that. Lists a root of `scope` in place of a removed key
-    /// whose name is no longer known.
+    /// although no audit record accounts for that.
     pub(super) fn search_unrecorded(
         &self,
         scope: &KeyScope,
@@ -53,10 +52,8 @@ impl Store {
             });
         }
         changes.retain(|key, change| change.before != change.after && scope.watches(api, key));
-
-        let mut keys = self.list_roots_with_lost_removals(scope, after);
         if changes.is_empty() {
-            return keys;
+            return Vec::new();
         }
 
         let recorded: BTreeSet<String> = self
@@ -67,25 +64,23 @@ impl Store {
             .map(|diff| diff.key.to_text().into_owned())
             .collect();
         changes.retain(|key, change| change.is_temporary || !recorded.contains(key));
-        keys.extend(changes.into_keys());
-        keys
+        changes.into_keys().collect()
     }
 
-    /// Lists the roots of `scope` that may have lost a key since index `after`, although neither an
-    /// audit record nor an event shows that any more.
-    fn list_roots_with_lost_removals(&self, scope: &KeyScope, after: u64) -> Vec<String> {
+    /// Returns whether `scope` may have lost a key since index `after`, although neither an audit
+    /// record nor an event shows that any more.
+    pub(super) fn search_dropped_removals(&self, scope: &KeyScope, after: u64) -> bool {
         let has_all_events = match scope.api {
             Api::V2 => self.history.dropped() <= after,
             Api::V3 => self.keyspace().compacted() <= after.cast_signed(),
         };
         if has_all_events {
-            return Vec::new();
+            return false;
         }
 
         let removals = &self.audit.dropped_removals[scope.api as usize];
-        let mut roots = scope.keys.clone();
-        roots.retain(|root| removals.may_include(root, after));
-        roots
+        let mut roots = scope.keys.iter();
+        roots.any(|root| removals.may_include(root, after))
     }
 
     fn compare_nodes(&self, root: &Path, after: u64, until: u64) -> NetChanges {

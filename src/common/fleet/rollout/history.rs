@@ -24,6 +24,10 @@ pub trait ChangeHistory {
     /// although no recorded change accounts for that. Includes keys with a TTL or a lease.
     fn list_unrecorded_keys(&self, scope: &KeyScope, after: u64, until: u64) -> Vec<String>;
 
+    /// Returns whether a change that the history has dropped may have removed a key in `scope` since
+    /// index `after`. This can be true without such a removal, so it is no proof of a write.
+    fn may_have_dropped_removal(&self, scope: &KeyScope, after: u64) -> bool;
+
     /// Lists the services of sites that hosts have gained or lost by change `id`.
     fn list_reassignments(&self, id: u64) -> Vec<Reassignment>;
 

@@ -18,6 +18,20 @@ pub(super) fn has_unrecorded_change(
         .any(|key| !is_announcement(state, key.trim_start_matches('/')))
 }
 
+/// Returns whether `scope` may have changed between the indexes `after` and `until` in a way that the
+/// history does not show. No recorded change can then be blamed for a failure.
+pub(super) fn may_have_unknown_change(
+    state: &FleetState,
+    history: &dyn ChangeHistory,
+    scope: &KeyScope,
+    after: u64,
+    until: u64,
+) -> bool {
+    history.has_untracked_change(scope, after)
+        || has_unrecorded_change(state, history, scope, after, until)
+        || history.may_have_dropped_removal(scope, after)
+}
+
 /// Returns whether `key` is below `services/`, or belongs to a service that a trusted host announces.
 fn is_announcement(state: &FleetState, key: &str) -> bool {
     key.starts_with("services/")

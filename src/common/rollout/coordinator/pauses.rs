@@ -7,7 +7,7 @@ use oxetcd_fleet::rollout::history::{ChangeHistory, KeyChange};
 use oxetcd_fleet::rollout::state::{FleetState, Pause, PausedUndo};
 use oxetcd_fleet::rollout::{Group, Refusal};
 
-use super::history::has_unrecorded_change;
+use super::history::may_have_unknown_change;
 
 /// Pauses or unpauses a rollout. A halted rollout stays halted.
 ///
@@ -114,8 +114,7 @@ pub(super) fn note_untracked_changes(state: &mut FleetState, history: &dyn Chang
                 .map(|participant| participant.hook.scope(group)),
         );
         let has_unlisted_write = scopes.iter().any(|scope| {
-            history.has_untracked_change(scope, undo.applied_after)
-                || has_unrecorded_change(state, history, scope, undo.applied_after, u64::MAX)
+            may_have_unknown_change(state, history, scope, undo.applied_after, u64::MAX)
         });
         if has_unlisted_write {
             state.rollouts[group].pause = Some(Pause {

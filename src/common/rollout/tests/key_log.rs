@@ -65,6 +65,10 @@ impl ChangeHistory for KeyLog {
         changed.into_keys().collect()
     }
 
+    fn may_have_dropped_removal(&self, _: &KeyScope, _: u64) -> bool {
+        false
+    }
+
     fn list_reassignments(&self, id: u64) -> Vec<Reassignment> {
         self.reassignments.get(&id).cloned().unwrap_or_default()
     }

@@ -151,9 +151,12 @@ fn a_dropped_removal_remains_a_possible_cause_of_a_failure() {
         assert_eq!(site.list_site_changes(), [innocent]);
 
         let scope = KeyScope::below(api, ["/s"]);
-        let list = |after| site.store.list_unrecorded_keys(&scope, after, u64::MAX);
-        assert!(!list(before_removal).is_empty());
-        assert!(list(after_removal).is_empty());
+        let is_suspect = |after| {
+            let unrecorded = site.store.list_unrecorded_keys(&scope, after, u64::MAX);
+            !unrecorded.is_empty() || site.store.may_have_dropped_removal(&scope, after)
+        };
+        assert!(is_suspect(before_removal));
+        assert!(!is_suspect(after_removal));
 
         let removals = &site.store.audit.dropped_removals[api as usize];
         assert!(removals.may_include("/s", before_removal));

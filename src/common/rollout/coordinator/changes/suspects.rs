@@ -9,7 +9,7 @@ use oxetcd_fleet::rollout::{ChangeOutcome, Group, KeyScope, Suspect};
 
 use super::hooks::{FleetHooks, KnownHook};
 use super::victims::Victim;
-use crate::coordinator::history::{has_unrecorded_change, split_undone};
+use crate::coordinator::history::{may_have_unknown_change, split_undone};
 
 /// The maximum number of changes examined per failure. With this many candidates, no single change can be blamed anyway.
 const CHANGES_MAX: usize = 64;
@@ -213,9 +213,7 @@ impl<'a> Incident<'a> {
                 keys: vec![key.clone()],
                 ..self.scope
             };
-            if history.has_untracked_change(&part, baseline)
-                || has_unrecorded_change(state, history, &part, baseline, self.index)
-            {
+            if may_have_unknown_change(state, history, &part, baseline, self.index) {
                 suspects.push(Suspect::UntrackedKey { key: key.clone() });
             }
         }

@@ -120,6 +120,10 @@ impl ChangeHistory for Store {
         Vec::new()
     }
 
+    fn may_have_dropped_removal(&self, _: &KeyScope, _: u64) -> bool {
+        false
+    }
+
     fn list_reassignments(&self, id: u64) -> Vec<Reassignment> {
         let write = self.find(id).expect("a recorded change");
         to_placement(write.before).list_reassignments(SITE, &to_placement(write.after))

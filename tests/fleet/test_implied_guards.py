@@ -417,17 +417,17 @@ def test_hook_write_gives_the_last_passed_release_and_the_present_primary_during
 
 
 def test_a_key_that_becomes_permanent_in_a_halted_change_keeps_its_value_in_force(rollout):
-    start(rollout)
+    start(rollout, template=TEMPLATE + "{{ get('/config/app/standby', '') }}")
     for name in "n1", "n2":
         put_primary(rollout.admin, name)
         rollout.wait_until_applied(f"first\n{name}")
 
     rollout.admin.put("dead", name="primary")
     rollout.wait_for_halt()
-    put_primary(rollout.admin, "n3", key="standby")
+    put_primary(rollout.admin, "+n3", key="standby")
     for host in rollout.hosts:
-        wait_for(lambda host=host: host.read() == "first\nn2", f"{host.name} keeps the primary")
-        assert "none" not in list_primaries(host)[1:]
+        wait_for(lambda host=host: host.read() == "first\nn2+n3", f"{host.name} adds the standby to the primary")
+        assert not any(name.startswith("none") for name in list_primaries(host)[1:])
     remove_primary(rollout.admin, key="standby")
 
 

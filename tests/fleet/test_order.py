@@ -1,5 +1,6 @@
 """`after` orders the hooks of one change: a certificate, and the site that names it. Needs root."""
 
+import contextlib
 import json
 
 import pytest
@@ -93,8 +94,11 @@ def test_a_failed_second_run_fails_the_change_and_keeps_the_old_file(programs, p
     printed = site.start_job(site.to_hooks(file="b.pem", tls=tls)).finish(5)
     assert "only the removal of its old files has failed" in printed
     # Each retry takes the file away for as long as its check runs.
-    kept = site.hosts[0].folder / "a.pem"
-    assert wait_for(lambda: kept.exists() and kept.read_text(), "the old file is kept") == "A1"
+    def read_kept():
+        with contextlib.suppress(FileNotFoundError):
+            return (site.hosts[0].folder / "a.pem").read_text()
+
+    assert wait_for(read_kept, "the old file is kept") == "A1"
 
 
 def test_waits_failures_undos_and_a_new_host(programs, processes):

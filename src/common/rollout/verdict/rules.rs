@@ -23,7 +23,7 @@ pub(crate) const RESTART_GRACE: Duration = Duration::from_secs(20);
 /// The longest wait for the reports with the leftovers of an undo. A host normally reports within two seconds.
 const LEFTOVERS_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The longest wait for the report that says whether a finished turn has altered its host.
+/// The longest wait for the reports that say what an ended change has done to each host.
 const EFFECTS_TIMEOUT: Duration = Duration::from_secs(5);
 
 type RuleResult = Result<(), ChangeVerdict>;
@@ -106,8 +106,7 @@ fn check_change(seen: &JobObservations, id: u64, progress: &ChangeProgress) -> R
     if progress.awaits_leftovers && waited < LEFTOVERS_TIMEOUT {
         return Err(leftovers.into());
     }
-    let has_succeeded = progress.outcome == Some(ChangeOutcome::Succeeded);
-    if has_succeeded && progress.awaits_effects && waited < EFFECTS_TIMEOUT {
+    if progress.awaits_effects && waited < EFFECTS_TIMEOUT {
         return Err(leftovers.into());
     }
 

@@ -63,9 +63,7 @@ impl Service {
         let mut pace = Pace::default();
         loop {
             let progress = self.read_progress(caller, reports, query).await?;
-            let has_succeeded = progress.outcome == Some(ChangeOutcome::Succeeded);
-            let awaits_report =
-                progress.awaits_leftovers || has_succeeded && progress.awaits_effects;
+            let awaits_report = progress.awaits_leftovers || progress.awaits_effects;
             if !awaits_report || Instant::now() >= deadline {
                 return Ok(progress);
             }

@@ -15,6 +15,7 @@ pub(super) fn add_effects(
     progress: &mut ChangeProgress,
 ) {
     let has_failed = matches!(progress.outcome, Some(ChangeOutcome::Failed { .. }));
+    let has_succeeded = progress.outcome == Some(ChangeOutcome::Succeeded);
 
     for result in &mut progress.hooks {
         let (group, host) = (result.group.clone(), result.host.clone());
@@ -26,6 +27,7 @@ pub(super) fn add_effects(
             let mut later = history.list_changes(change.id);
             if !later.any(|other| other.is_watched_by(&scope)) {
                 *result = hook.rate(change.since);
+                progress.awaits_effects |= is_under_way(result);
             }
         }
         result.phase = hook.find_phase(result, change.since);
@@ -42,7 +44,7 @@ pub(super) fn add_effects(
 
         // The steps of a turn can overtake the host's report.
         if report.applied <= change.since {
-            progress.awaits_effects |= !hook.is_silent();
+            progress.awaits_effects |= has_succeeded && !hook.is_silent();
             continue;
         }
         if acted_at <= change.since {
@@ -68,6 +70,12 @@ pub(super) fn add_effects(
             None => {}
         }
     }
+}
+
+/// Returns whether a hook without turns is applying a change, or has nothing that keeps it from beginning.
+fn is_under_way(result: &HookResult) -> bool {
+    let is_blocked = result.stage == HookStage::Waiting && result.reason.is_some();
+    result.phase.is_none() && result.stage.is_pending() && !is_blocked
 }
 
 impl KnownHook<'_> {

@@ -108,6 +108,18 @@ def test_a_hook_without_turns_has_the_same_verdicts(programs, processes, api, wr
     assert ci.ctl(*write, KEY, "bad", GUARD, status=FAILED).endswith(f"{KEY} has its earlier value again on w1.\n")
 
 
+def test_a_failure_without_turns_has_the_result_of_a_slower_host_and_shows_in_the_status(programs, processes):
+    ci = Pipeline(programs, processes, "v2")
+    strict = ci.add_host("w1", rollout=None)
+    ci.add_host("w2", rollout=None, command="sleep 1")
+
+    said = ci.ctl("set", KEY, "bad", "--wait", status=FAILED)
+    assert "w2: applied" in said and said.endswith("applied on 1 of 2 hosts.\n"), said
+
+    ci.wait_for_report(strict, "rolled back")
+    assert "hook app on w1: rolled back" in ci.member.ctl("status")
+
+
 def test_a_slow_host_without_turns_is_not_shown_as_changing_after_the_undo(programs, processes):
     ci = Pipeline(programs, processes)
     _, slow = [ci.add_host(name, rollout=None) for name in ("w1", "w2")]

@@ -2,6 +2,7 @@
 
 use futures_util::future::join_all;
 
+use oxetcd_agent::hook::status::Condition;
 use oxetcd_fleet::report::view::Host;
 use oxetcd_fleet::report::{Item, is_control};
 
@@ -12,7 +13,7 @@ use crate::wait::failures::read_failures;
 /// The number of hooks that are listed.
 const HOOKS_MAX: usize = 10;
 
-/// A hook that is failing, or has had to skip changes.
+/// A hook that is failing, has rolled back, or has had to skip changes.
 pub(super) struct FailingHook<'h> {
     pub(super) host: &'h Host,
     pub(super) item: &'h Item,
@@ -26,7 +27,7 @@ pub(super) async fn list<'h>(session: &Session, hosts: &'h [Host]) -> Vec<Failin
         .take(HOOKS_MAX)
         .map(|(host, item)| async move {
             let mut output = Vec::new();
-            if item.is_failing_hook() {
+            if has_failed(item) {
                 let failures = read_failures(session, &host.name).await.unwrap_or_default();
                 // A host keeps its last failure after it has recovered, so that may be about something else.
                 let current = failures.iter().find(|failure| {
@@ -39,6 +40,10 @@ pub(super) async fn list<'h>(session: &Session, hosts: &'h [Host]) -> Vec<Failin
     join_all(reads).await
 }
 
+fn has_failed(item: &Item) -> bool {
+    item.is_failing_hook() || item.state == Condition::RolledBack.name()
+}
+
 fn select(hosts: &[Host]) -> impl Iterator<Item = (&Host, &Item)> {
     let hooks = hosts
         .iter()
@@ -48,7 +53,7 @@ fn select(hosts: &[Host]) -> impl Iterator<Item = (&Host, &Item)> {
             .rollouts
             .iter()
             .any(|rollout| rollout.name == item.name);
-        item.is_failing_hook() && !has_rollout || item.has_skipped_changes()
+        has_failed(item) && !has_rollout || item.has_skipped_changes()
     })
 }
 

@@ -129,7 +129,7 @@ def test_a_refusal_on_a_worker_names_the_grants_that_allow_the_command(hosts, co
     advice = re.findall("^  (etcdctl .*)", refused.stderr, re.MULTILINE)
     assert refused.returncode != 0 and "permission denied" in refused.stderr
     assert advice == [f"etcdctl role grant-permission worker {grant}" for grant in grants], refused.stderr
-    assert ("hooks-from" in refused.stderr) == any(grant.startswith("readwrite ") for grant in grants)
+    assert ("hooks run as root" in refused.stderr) == any(grant.startswith("readwrite ") for grant in grants)
     assert ("would replace" in refused.stderr) == any(grant.startswith("read ") for grant in grants)
 
     hosts[0].run("sh", "-ec", "\n".join(advice))

@@ -22,7 +22,7 @@ const STATUS_PATH: &str = "/mod/dashboard/status";
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A host is shown only the prefixes of hooks that it may read, so there may be others.
-const WRITE_CAUTION: &str = "never grant write access below a prefix of hooks-from, because hooks run as root; etcdctl doctor checks that";
+const WRITE_CAUTION: &str = "if hosts take hooks from v3 keys, never grant write access to those keys, because hooks run as root";
 
 /// A host may not read its own role, and so cannot know its earlier grants.
 const READ_CAUTION: &str = "if the role may already write exactly these keys, grant readwrite, because read would replace that right";

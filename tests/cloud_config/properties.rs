@@ -83,6 +83,8 @@ proptest! {
     fn systemd_reads_what_the_author_wrote(value in value()) {
         prop_assume!(systemd::can_hold("ETCD_CORS", &value));
         prop_assume!(!value.contains("_ipv"));
+        // A value that may have a login, such as `user:password@host`, goes into a private file instead.
+        prop_assume!(!(value.contains(':') && value.contains('@')));
         // As escapes, since YAML does not allow all characters unescaped.
         let mut quoted = String::new();
         for character in value.chars() {

@@ -2,6 +2,7 @@
 
 import json
 import signal
+import time
 
 import pytest
 from fixture.hook_group import HOOKS, HookGroup
@@ -186,6 +187,8 @@ def test_the_wait_for_an_undo_fails_if_that_undo_has_succeeded_and_was_undone(ci
     undo = ci.list_changes()[0]["id"]
 
     pause(waiting)
+    # The member holds the last request for 250 ms, and would answer it with the success.
+    time.sleep(1)
     gate.unlink()
     wait_for(lambda: ci.read_outcome(undo) == {"kind": "succeeded"}, "the undo succeeds", interval=0.2)
     ci.ctl("undo", str(undo))

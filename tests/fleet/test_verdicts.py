@@ -117,7 +117,8 @@ def test_a_failure_without_turns_has_the_result_of_a_slower_host_and_shows_in_th
     assert "w2: applied" in said and said.endswith("applied on 1 of 2 hosts.\n"), said
 
     ci.wait_for_report(strict, "rolled back")
-    assert "hook app on w1: rolled back" in ci.member.ctl("status")
+    command = [programs / "etcdctl", "-C", f"unix://{ci.member.socket}", "status"]
+    assert "hook app on w1: rolled back" in subprocess.run(command, capture_output=True, text=True, check=True).stderr
 
 
 def test_a_slow_host_without_turns_is_not_shown_as_changing_after_the_undo(programs, processes):

@@ -168,7 +168,7 @@ scenario_obstacles_slow_prompt() {
 
   obstacles_use_bastion
   # The bastion's kernel would give up the connection after about 130 s, just before the join does.
-  host_run h5 'echo 8 >/proc/sys/net/ipv4/tcp_syn_retries'
+  nsenter --target "$(host_init h5)" --net sh -c 'echo 8 >/proc/sys/net/ipv4/tcp_syn_retries'
   obstacles_firewall h1 'allow 4001'
   says "$(obstacles_join 4 --host h1,h2)" '^h1: the SSH connection has failed: no response within 140 s' '^h2: oxetcd is not installed'
   obstacles_firewall h1

@@ -55,7 +55,7 @@ site_check_undone() {
   local marked
   marked=$(site_list_marked "$2")
   [[ $marked = h[45] ]] || fail "the bad hook has run on: $marked"
-  says "$1" "$marked: (rolled back|failed)" 'was undone'
+  says "$1" "$marked: (rolled back|rejected)" 'was undone'
 
   is "" site_as alice 'etcdctl diff workers.yaml'
   site_apply_hooks workers

@@ -104,7 +104,11 @@ scenario_site_crashed_leader() {
 site_empty_members() {
   local host
   for host in h1 h2 h3; do guide "$host" backup/empty; done
-  # The next cluster does not know the job's lock, so the guide has the reader wait until the job has stopped.
+}
+
+# The next cluster does not know the job's lock, so the guide has the reader wait until the job has stopped.
+site_wait_until_job_stops() {
+  local host
   for host in h4 h5; do within 30 host_run "$host" "! pgrep -fx 'sleep infinity'"; done
 }
 
@@ -133,6 +137,7 @@ scenario_site_disaster() {
   is kept site_as alice 'etcdctl get --consistent /secrets/other/password'
 
   site_empty_members
+  site_wait_until_job_stops
   site_check_boot_alone h4 "$page"
   for host in h1 h2 h3; do host_run "$host" systemctl start --no-block etcd; done
   host_run h6 systemctl restart --no-block etcd
@@ -145,6 +150,7 @@ scenario_site_disaster() {
   within 60 site_serves "$page" h4 h5
 
   site_empty_members
+  site_wait_until_job_stops
   guide h6 backup/upload "$backup"
   guide h1 backup/restore >/dev/null
   guide h6 backup/join

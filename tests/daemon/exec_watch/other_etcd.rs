@@ -52,13 +52,16 @@ fn implied_turns_do_not_need_oxetcd() {
     let (site, etcd) = (Site::new(&[]), start_etcd());
     site.write("hooks.d/h.yaml", &format!("{HOOK}api: v3"));
 
-    for line in ["hook check hooks.d/h.yaml", "hook new web --print"] {
-        let ran = run_at(&site, &etcd, line);
-        assert_eq!(ran.code, Some(0), "{ran:?}");
-        assert!(!format!("{ran:?}").contains("rollout"), "{ran:?}");
-    }
-    let example = run_at(&site, &etcd, "hook new web --print").out;
-    assert!(example.contains("\napi: v3\n"), "{example}");
+    // The mock has no gRPC, which is the only fault that the check may find.
+    let checked = run_at(&site, &etcd, "hook check hooks.d/h.yaml");
+    let is_about_grpc = |line: &str| line.contains("does not serve the v3 API over gRPC");
+    assert_eq!(checked.code, Some(1), "{checked:?}");
+    assert!(checked.err.lines().all(is_about_grpc), "{checked:?}");
+
+    let example = run_at(&site, &etcd, "hook new web --print");
+    assert_eq!(example.code, Some(0), "{example:?}");
+    assert!(!format!("{example:?}").contains("rollout"), "{example:?}");
+    assert!(example.out.contains("\napi: v3\n"), "{example:?}");
 }
 
 #[test]

@@ -158,8 +158,9 @@ async fn read_keys_ahead(
     Ok(keys)
 }
 
-/// Lists the hook's keys, so that [`Listing::missed`] can detect missed changes. A watch misses a
-/// change if the hook lacks read permission for the key at that time.
+/// Lists the hook's keys while its watch goes on, and exempts those whose deletion the watch will
+/// still deliver. The caller can then find the changes that have failed, or that the watch has missed
+/// because the hook lacked read permission.
 pub(super) async fn audit(
     client: &Arc<Client>,
     subject: &Subject,
@@ -168,34 +169,36 @@ pub(super) async fn audit(
     let mut listing = list(client, subject, ledger).await?;
     let known = ledger.known();
     let handled = ledger.handled();
-    let mut pending: Vec<String> = listing.missing(known).cloned().collect();
-    pending.retain(|key| !ledger.has_failed(key));
-    if pending.is_empty() || !is_same_store(client, ledger, &listing) {
+    let mut deleted: Vec<String> = listing.missing(known).cloned().collect();
+    if deleted.is_empty() || !is_same_store(client, ledger, &listing) {
         return Ok(listing);
     }
 
-    // `pending` holds the deleted keys. Do not report a deletion as missed if it happened after
-    // index `handled`, because the watch can still deliver it.
+    // Do not report a deletion as missed if it happened after index `handled`, because the watch
+    // can still deliver it.
     if subject.api == Api::V3 {
         if let Ok(range) = v3::read(client, subject, handled).await
             && range.coverage == listing.coverage
         {
-            pending.retain(|key| {
+            deleted.retain(|key| {
                 range
                     .keys
                     .binary_search_by(|kv| kv.key[..].cmp(key.as_bytes()))
                     .is_ok()
             });
+            listing.exempt.extend(deleted);
+            return Ok(listing);
         }
     } else if let Ok(Some(events)) = read_history(client, subject, handled + 1, listing.index).await
     {
         listing.exempt_changed(known, handled + 1, &events);
-        pending.clear();
+        return Ok(listing);
     }
 
-    // If the history could not be read, `pending` still holds every deleted key. Exempting them
-    // loses no deletion, because the watch then fails too, and the hook rereads all keys.
-    listing.exempt.extend(pending);
+    // The history could not be read. Exempting the deleted keys loses no deletion, because the watch
+    // then fails too, and the hook rereads all keys. But no watch repeats a deletion that has failed.
+    deleted.retain(|key| !ledger.has_failed(key));
+    listing.exempt.extend(deleted);
     Ok(listing)
 }
 

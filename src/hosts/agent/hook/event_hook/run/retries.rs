@@ -55,7 +55,7 @@ impl Run {
         let client = Arc::clone(&self.client);
         let subject = self.plan.subject.clone();
         let ledger = Ledger::new(self.ledger.taken(), [], failed);
-        let read = async move { catch_up::list(&client, &subject, &ledger).await };
+        let read = async move { catch_up::audit(&client, &subject, &ledger).await };
         self.retry_read = Some(Box::pin(read));
     }
 

@@ -170,6 +170,8 @@ pub(super) async fn audit(
     let known = ledger.known();
     let handled = ledger.handled();
     let mut deleted: Vec<String> = listing.missing(known).cloned().collect();
+    // The watch skips a change that has failed out of order, so that change is no reason to exempt a key.
+    deleted.retain(|key| !ledger.has_failed_since(key, handled + 1));
     if deleted.is_empty() || !is_same_store(client, ledger, &listing) {
         return Ok(listing);
     }
@@ -189,14 +191,17 @@ pub(super) async fn audit(
             listing.exempt.extend(deleted);
             return Ok(listing);
         }
-    } else if let Ok(Some(events)) = read_history(client, subject, handled + 1, listing.index).await
+    } else if let Ok(Some(mut events)) =
+        read_history(client, subject, handled + 1, listing.index).await
     {
+        events.retain(|item| !ledger.has_failed_since(&item.change.event.node.key, item.position));
         listing.exempt_changed(known, handled + 1, &events);
         return Ok(listing);
     }
 
-    // The history could not be read. Exempting the deleted keys loses no deletion, because the watch
-    // then fails too, and the hook rereads all keys. But no watch repeats a deletion that has failed.
+    // The history could not be read, so leave the deleted keys to the watch, or to the reread of all
+    // keys if the watch fails too. Do not leave a failed key to them: the change that failed may be
+    // its deletion, which no watch repeats.
     deleted.retain(|key| !ledger.has_failed(key));
     listing.exempt.extend(deleted);
     Ok(listing)

@@ -239,6 +239,11 @@ impl Ledger {
         self.known.get(key).is_some_and(Version::has_failed)
     }
 
+    /// Returns whether the last change of `key` has failed for good, at `position` or later.
+    pub(super) fn has_failed_since(&self, key: &str, position: u64) -> bool {
+        self.has_failed(key) && self.known[key].index >= position
+    }
+
     /// Returns whether a change at `position` was handled out of order.
     pub(super) fn is_above(&self, position: u64) -> bool {
         self.above.contains(&position)

@@ -256,12 +256,12 @@ impl Listing {
             let Event { action, node, .. } = &item.change.event;
             let known = known.get(&node.key);
             if action == "delete" {
-                return known.is_some_and(|known| known.index <= handled);
+                return known.is_some_and(|known| known.index <= handled || known.has_failed());
             }
 
             // A later change of a failed key comes from the watch, but a refresh of its TTL does not.
-            if known.is_some_and(Version::has_failed) {
-                return node.modified_index <= handled || node.ttl.is_some();
+            if let Some(failed) = known.filter(|known| known.has_failed()) {
+                return node.modified_index <= handled.max(failed.index) || node.ttl.is_some();
             }
 
             // Compare value digests instead of indices, because a TTL refresh raises the index but

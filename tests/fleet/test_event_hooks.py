@@ -2,6 +2,7 @@
 
 import json
 import os
+import signal
 import subprocess
 
 import pytest
@@ -124,6 +125,56 @@ def test_a_requested_retry_does_not_wait_for_other_keys(start_host, api):
     host.put("1", "b")
     wait_for_handled(host, "set a", "set b")
     assert (host.folder / "value-a").read_text() == "1"
+
+
+@pytest.mark.parametrize("api", ["v2", "v3"])
+def test_a_requested_retry_does_not_repeat_a_deletion_that_the_watch_delivers(start_host, api):
+    host = start_host(api=api)
+    names = [f"k{number:02}" for number in range(20)]
+    flags = [host.flag(f"fail-{name}") for name in names]
+    for name in names:
+        host.put("1", name)
+    wait_for(lambda: host.read_log().count("giving up") == len(names), "the retries end", timeout=RETRIES_TIMEOUT)
+
+    # The hook then finds the deletions and the request at the same time.
+    host.process.send_signal(signal.SIGSTOP)
+    for name, flag in zip(names, flags, strict=True):
+        flag.unlink()
+        host.ctl(*(["v3", "del"] if api == "v3" else ["rm"]), f"/config/app/{name}")
+    host.hook("retry", "app")
+    host.process.send_signal(signal.SIGCONT)
+
+    wait_for(lambda: "as requested" in host.read_log(), "the hook has read the request")
+    host.put("1", "last")
+    wait_for(lambda: "set last" in read_handled(host), "the hook has handled a later change")
+    host.wait_for("up to date", None)
+    assert sorted(read_handled(host)) == [*(f"delete {name}" for name in names), "set last"]
+
+
+@pytest.mark.parametrize("api", ["v2", "v3"])
+def test_a_restart_retries_changes_that_have_failed_out_of_order(start_host, api):
+    command = 'case $ETCD_WATCH_KEY in */slow) if mkdir busy; then sleep 600; fi; exit 0;; esac\n' + COMMAND
+    host = start_host(api=api, concurrency=2, command=command, timeout="20m")
+    host.put("0", "gone")
+    wait_for_handled(host, "set gone")
+
+    flags = [host.flag("fail-a"), host.flag("fail-gone")]
+    host.put("1", "slow")
+    wait_for((host.folder / "busy").exists, "the hook is busy")
+    host.put("1", "a")
+    host.ctl(*(["v3", "del"] if api == "v3" else ["rm"]), "/config/app/gone")
+    wait_for(lambda: host.read_log().count("giving up") == 2, "the retries end", timeout=RETRIES_TIMEOUT)
+
+    # The state is saved in order, so it has both failures once a later change has succeeded and is saved.
+    host.put("1", "b")
+    wait_for(lambda: "/config/app/b" in (host.state / "app.state").read_text(), "the state is saved")
+    host.kill()
+    for flag in flags:
+        flag.unlink()
+
+    host.start()
+    wait_for(lambda: {"set a", "delete gone"} <= set(read_handled(host)), "both changes are retried")
+    host.wait_for("up to date", None)
 
 
 def test_a_retry_keeps_the_order_of_a_keys_changes(start_host):

@@ -4,8 +4,9 @@ use super::super::{Millis, SECOND, STEP, World};
 use super::Promise;
 use super::allowances::{REPORT_LAG, SILENCE};
 
-/// The time after a fault in which a host may still count as down, or its report as missing.
-const RECOVERY_TIME: Millis = 3 * SILENCE;
+/// The time after a fault in which a host may still count as down, or its report as missing. By the
+/// manual, a recovery counts once it has lasted 30 s, and a new leader first waits for the reports.
+const RECOVERY_TIME: Millis = SILENCE + REPORT_LAG + 30 * SECOND;
 
 /// The time after a switchover at which the cluster must know the new primary.
 const SWITCHOVER_DELAY: Millis = 4 * SECOND + REPORT_LAG + STEP;

@@ -42,6 +42,9 @@ async function requestMarks() {
 /** @type {(api: 'v2' | 'v3', key: string) => boolean} */
 export const isSecret = (api, key) => marks?.[api].some((mark) => `${key}/`.startsWith(`${mark}/`)) ?? true;
 
+/** Returns whether any key is secret, or the marks are unknown. */
+export const hasSecrets = () => !marks || marks.v2.length + marks.v3.length > 0;
+
 /** Returns a text that changes whenever a key becomes secret. */
 export const identifyMarks = () => JSON.stringify(marks);
 

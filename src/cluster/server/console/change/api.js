@@ -71,13 +71,14 @@ export async function readProgress({ id, outcome }) {
 
 /**
  * A change keeps the stages that its hooks had when it ended. Those that were under way would seem to go on for ever.
+ * A stage is that of the host's last report, so a hook that is recorded as waiting may already have begun.
  * @type {(result: HookResult) => HookResult}
  */
 function toFinalResult(result) {
   if (result.stage === 'rolling-back' && result.phase === 'rolled-back') return { ...result, stage: 'failed' };
   if (!UNDER_WAY.includes(result.stage)) return result;
 
-  const ending = `it was ${nameState(result.stage)} when the change ended`;
+  const ending = `it was last known to be ${nameState(result.stage)} when the change ended`;
   return { ...result, stage: 'unfinished', reason: result.reason ? `${ending}: ${result.reason}` : ending };
 }
 

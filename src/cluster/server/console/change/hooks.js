@@ -84,6 +84,7 @@ function describeStep(result, { activities, rollouts, failed }) {
     const activity = activities.find((candidate) => isSameHook(candidate, result));
     const running = activity?.steps.find(({ isRunning }) => isRunning);
     if (running) lines.push(`${STEP_NAMES[running.step] ?? running.step}, for ${formatSeconds(running.elapsedMs / 1000)}`);
+    // This needs no fold, because the member sends it only for a site's service without secrets.
     if (activity?.output) lines.push(element('bdi', { class: 'code hint output' }, activity.output));
   } else if (stage === 'waiting') {
     const registration = findRollout(rollouts, result)?.hosts.find(({ name }) => name === host);
@@ -112,21 +113,18 @@ export function createFailures({ failed, rollouts }, change) {
       'li',
       { 'data-level': 'problem' },
       createMark('problem', element('strong', {}, `${hook} on ${labelHost(host)}`), nameSteps(` failed${cause}`, hook, key)),
-      createOutput(entry, change),
+      createOutput(entry),
       ...(halt && isHalting ? adviseOnHalt(halt) : []),
     );
   });
   return element('ul', { class: 'findings', 'aria-label': 'Failures' }, ...items);
 }
 
-/** @type {(entry: import('./api.js').FailedHook, change: import('../recorded.js').RecordedChange) => HTMLElement} */
-function createOutput({ failure, error }, { id, isSecret }) {
+/** @type {(entry: import('./api.js').FailedHook) => HTMLElement} */
+function createOutput({ failure, error }) {
   if (error) return createHint(`The output cannot be read: ${error}`);
   if (!failure) return createHint('The host reports no output for this change. It keeps only that of its last failure.');
   if (failure.isOutputWithheld) return createHint(OUTPUT_WITHHELD);
   if (!failure.output) return createHint('The step has printed nothing.');
-  if (!isSecret) return createLog(failure.output);
-
-  const summary = element('summary', {}, 'Show the output, which may quote a secret');
-  return element('details', { 'data-subject': id }, summary, createLog(failure.output));
+  return createLog(failure.output);
 }

@@ -3,7 +3,7 @@
 
 import { send } from '../api.js';
 import { createRecorded, readRecorded } from '../recorded.js';
-import { identifyMarks } from '../secrets.js';
+import { identifyMarks, readSecretMarks } from '../secrets.js';
 
 /**
  * @typedef {'ok' | 'warning' | 'problem'} Level
@@ -93,17 +93,27 @@ const TIMEOUT = 10_000;
 /** @type {(path: string, options?: object) => Promise<any>} */
 export const read = async (path, options) => (await send(path, { ...options, signal: AbortSignal.timeout(TIMEOUT) })).json();
 
+/**
+ * Reads a report that can have the output of commands, and then the secret marks that decide whether it is folded.
+ * @type {typeof read}
+ */
+async function readWithOutput(path, options) {
+  const report = await read(path, options);
+  await readSecretMarks();
+  return report;
+}
+
 /** @type {() => Promise<Fleet>} */
 export const readFleet = () => read('/v2/fleet');
 
 /** @type {() => Promise<ServiceView>} */
-export const readServices = () => read('/v2/fleet/services');
+export const readServices = () => readWithOutput('/v2/fleet/services');
 
 /**
  * Reads the last failure of each hook of a host.
  * @type {(host: string) => Promise<Failure[]>}
  */
-export const readFailures = (host) => read(`/v2/fleet/failures?${new URLSearchParams({ host })}`);
+export const readFailures = (host) => readWithOutput(`/v2/fleet/failures?${new URLSearchParams({ host })}`);
 
 /**
  * Reads the rollouts, with the change that each is about. That is taken from `known` while the index, the outcome and the secrets stay the same.
@@ -111,7 +121,7 @@ export const readFailures = (host) => read(`/v2/fleet/failures?${new URLSearchPa
  */
 export async function readRollouts(known) {
   /** @type {Overview} */
-  const overview = await read('/v2/rollouts');
+  const overview = await readWithOutput('/v2/rollouts');
   /** @param {Rollout} rollout */
   const identify = (rollout) => JSON.stringify([rollout.api, rollout.keys, findIndex(rollout), rollout.lastChange, rollout.marks]);
   const changes = new Map(known.map((rollout) => [identify(rollout), rollout.change]));

@@ -447,14 +447,17 @@ fn alarms(metrics: &Metrics) -> Option<Symptom> {
     Some((Level::Problem, format!("alarm {name}"), advice))
 }
 
-/// Returns the cause of the alarm NOSPACE. That of the quota ends below nine tenths of it.
+/// Returns the effect and the cause of the alarm NOSPACE. That of the quota ends below nine tenths of it.
 fn explain_no_space(metrics: &Metrics) -> Symptom {
     let end = metrics.number_or_0("etcd_server_quota_backend_bytes") * 0.9;
     let size = metrics.number_or_0("oxetcd_store_size_bytes");
     let history = metrics.number_or_0("oxetcd_v3_history_size_bytes");
-    let (cause, advice) = if end <= 0.0 || size < end {
-        ("its disk is full".to_owned(), "make room on the disk")
-    } else if size - history < end {
+    if end <= 0.0 || size < end {
+        let text = "alarm NOSPACE: writes through this member are refused; its disk is full";
+        return (Level::Problem, text.to_owned(), "make room on the disk");
+    }
+
+    let (cause, advice) = if size - history < end {
         let revision = metrics.number_or_0("etcd_debugging_mvcc_current_revision");
         let percent = history / size * 100.0;
         (
@@ -469,7 +472,8 @@ fn explain_no_space(metrics: &Metrics) -> Symptom {
             "delete keys and compact old v3 versions, or raise -quota-backend-bytes on all members",
         )
     };
-    (Level::Problem, format!("alarm NOSPACE: {cause}"), advice)
+    let text = format!("alarm NOSPACE: writes that add data are refused; {cause}");
+    (Level::Problem, text, advice)
 }
 
 fn disk_latency(metrics: &Metrics) -> Option<Symptom> {

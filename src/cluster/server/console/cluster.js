@@ -75,7 +75,7 @@ export class Cluster {
     const status = members.find(({ name }) => name === own)?.status;
     if (status) {
       const leader = status.leader ? '' : 'No leader. ';
-      setText(byId('position'), `${leader}Term ${formatCount(status.term)}, index ${formatCount(status.etcdIndex)}`);
+      setText(byId('position'), `${leader}Term ${formatCount(status.term)}, Raft index ${formatCount(status.raftIndex)}`);
       byId('position').classList.toggle('problem', !status.leader);
       showMessage(byId('quorum'), status.leader ? null : `No quorum: ${own} has no leader, and reaches ${known.length} of `
         + `${members.length} members. Writes fail, and the keys shown may be out of date.`);

@@ -29,6 +29,10 @@ export function showMessage(target, message) {
   target.hidden = !message;
 }
 
+/** Split a text into nodes, so that no line breaks at a hyphen of a flag such as `--api`. */
+export const keepFlagsWhole = (text) => text.split(/( )(--?[a-z][\w-]*)/).map((part, index) => (
+  index % 3 === 2 ? element('span', { class: 'flag' }, part) : part));
+
 /** Put a text between links. */
 export const separate = (links, between) => links.flatMap((link, index) => (index > 0 ? [between, link] : [link]));
 

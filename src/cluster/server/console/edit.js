@@ -79,7 +79,7 @@ export class Editor {
         use('Discard my change', () => this.#actions.closed()),
       ]
       : [
-        element('p', {}, `This key was changed while you were editing it, at index ${node.modifiedIndex}:`),
+        element('p', {}, `This key was changed while you were editing it, at index ${node.modifiedIndex}.`),
         showDifference(this.#seenValue, node.value),
         use('Use the new value', () => this.start(node)),
         use('Replace it with mine', keep),

@@ -2,7 +2,7 @@
 // The problems that "etcdctl doctor" finds. The first page lists them, and a banner on every other page leads there.
 
 import { ApiError, send } from './api.js';
-import { byId, element, formatCount } from './dom.js';
+import { byId, element, formatCount, keepFlagsWhole } from './dom.js';
 import { createMark, patch } from './hosts/elements.js';
 import { messageOf } from './v3/api.js';
 
@@ -70,7 +70,7 @@ export function createProblems(findings) {
     'li',
     { 'data-level': 'problem', 'data-check': check },
     createMark('problem', element('strong', {}, check), `: ${finding}`),
-    advice ? element('p', {}, advice) : null,
+    advice ? element('p', {}, ...keepFlagsWhole(advice)) : null,
   ));
 }
 

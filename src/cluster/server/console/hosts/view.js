@@ -78,7 +78,7 @@ export class HostsView {
     // Without a quorum, the problems arrive long before the request for the services fails.
     whenProblemsRead(() => this.#draw());
     // A folded output has no height, so it can be scrolled only once it is opened.
-    part('table').addEventListener('toggle', scrollLogs, { capture: true });
+    document.addEventListener('toggle', scrollLogs, { capture: true });
     part('close').addEventListener('click', () => this.#closePanel());
     part('table').addEventListener('click', ({ target }) => {
       if (target instanceof Element && !target.closest('a') && window.getSelection()?.isCollapsed) {
@@ -163,12 +163,14 @@ export class HostsView {
     this.#failures = failures.status === 'fulfilled' ? failures.value : [];
 
     const unreached = this.#fleet?.unreached.join(', ');
+    // Without the rollouts their list is empty, so it does not matter that the hosts are unknown too.
+    const lacksRollouts = rollouts.status === 'rejected' && this.#place.list === 'rollouts';
     showMessage(part('notice'), [
       services.status === 'rejected' && explain(services.reason, 'services'),
       changes.status === 'rejected' && explain(changes.reason, 'changes'),
       change.status === 'rejected' && explain(change.reason, 'changes'),
-      fleet.status === 'rejected' && explain(fleet.reason, 'hosts'),
-      rollouts.status === 'rejected' && this.#place.list === 'rollouts' && explain(rollouts.reason, 'rollouts'),
+      fleet.status === 'rejected' && !lacksRollouts && explain(fleet.reason, 'hosts'),
+      lacksRollouts && explain(rollouts.reason, 'rollouts'),
       unreached && `${this.#fleet?.member} gets no reports from ${unreached}. Workers that report there may be missing or shown as silent.`,
     ].filter(Boolean).join(' '));
     const main = { services, changes: id ? change : changes }[this.#place.list] ?? fleet;

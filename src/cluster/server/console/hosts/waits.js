@@ -1,7 +1,7 @@
 // @ts-check
 // The causes of waits and the faults that halt nothing, with the commands that end them.
 
-import { element } from '../dom.js';
+import { element, keepFlagsWhole } from '../dom.js';
 import { createLines } from './elements.js';
 
 /**
@@ -12,7 +12,7 @@ import { createLines } from './elements.js';
  */
 
 /** @type {(text: string, command: string) => HTMLElement} */
-export const createAdvice = (text, command) => element('p', {}, `${text}: `, element('code', { class: 'code' }, command));
+export const createAdvice = (text, command) => element('p', {}, `${text}: `, element('code', { class: 'code' }, ...keepFlagsWhole(command)));
 
 /**
  * Explains why a host waits, unless the cause is a halt.

@@ -150,7 +150,7 @@ export class Editor {
     const button = (text, click) => element('button', { type: 'button', class: 'quiet', click }, text);
     conflict.replaceChildren(...(current
       ? [
-        element('p', {}, `This key was changed while you were editing it, at revision ${revision}:`),
+        element('p', {}, `This key was changed while you were editing it, at revision ${revision}.`),
         showDifference(this.#seen ? toDisplay(this.#seen.value) : undefined, toDisplay(current.value)),
         button('Use the new value', () => this.start(current)),
         button('Replace it with mine', overwrite),

@@ -114,7 +114,6 @@ export class V3View {
   forget() {
     this.hide();
     part('changes').replaceChildren();
-    part('changes-empty').hidden = false;
   }
 
   /**
@@ -183,7 +182,8 @@ export class V3View {
       this.#stopWatch();
       this.#actions.connection(isDenied(list.reason) ? 'denied' : 'interrupted');
       if (isDenied(list.reason)) this.#listing.reset(place);
-      this.#explain(list.reason, place.list === 'keys' ? describe(place) : 'the list of leases', place, status);
+      const isRange = place.list === 'keys' && (place.prefix || place.from);
+      this.#explain(list.reason, isRange ? describe(place) : `the list of ${place.list}`, place, status);
       return;
     }
     if (panel.status === 'fulfilled') showMessage(part('notice'), null);
@@ -254,9 +254,8 @@ export class V3View {
 function addChanges(changes, place) {
   const list = part('changes');
   list.prepend(...changes.slice(-CHANGES_MAX).reverse().map(({ isDeletion, key, revision }) => {
-    const link = { href: toHash({ ...place, key }), title: `${toEscaped(key)}, revision ${revision}` };
-    return createChange(isDeletion ? 'delete' : 'put', isDeletion, link, toEscaped(key));
+    const link = { href: toHash({ ...place, key }), title: toEscaped(key) };
+    return createChange(revision, isDeletion ? 'delete' : 'put', isDeletion, link, toEscaped(key));
   }));
   while (list.children.length > CHANGES_MAX) list.lastChild?.remove();
-  part('changes-empty').hidden = true;
 }

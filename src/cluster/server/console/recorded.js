@@ -47,6 +47,9 @@ const PAUSE = 500;
 /** The time before a request is repeated after a failure or for a pending outcome, in milliseconds. */
 const RETRY_PAUSE = 1500;
 
+/** The time for which a change without an outcome is read again, in milliseconds. The leader takes up a change only after its write. */
+const INTAKE_TIME = 10_000;
+
 /** @type {(error: unknown) => boolean} */
 const isRefusal = (error) => error instanceof ApiError && error.status >= 400 && error.status < 500;
 
@@ -162,6 +165,7 @@ export class RecordedChanges {
   #rows = new Map();
   #pages = 1;
   #resets = 0;
+  #requestedAt = 0;
   #isOutdated = false;
   #isReading = false;
 
@@ -189,6 +193,7 @@ export class RecordedChanges {
   /** Reads the list again, after any request that is under way, until the member sends or refuses it. */
   async load() {
     this.#isOutdated = true;
+    this.#requestedAt = performance.now();
     if (this.#isReading) return;
     this.#isReading = true;
     while (this.#isOutdated && this.#key) {
@@ -202,7 +207,8 @@ export class RecordedChanges {
           else this.#part('section').hidden = true;
 
           // An outcome changes no key, so no event announces it.
-          if (page?.changes.some(({ outcome }) => outcome?.kind === 'in-progress')) {
+          const mayBeNew = performance.now() - this.#requestedAt < INTAKE_TIME;
+          if (page?.changes.some(({ outcome }, index) => (outcome ? outcome.kind === 'in-progress' : index === 0 && mayBeNew))) {
             this.#isOutdated = true;
             pause = RETRY_PAUSE;
           }

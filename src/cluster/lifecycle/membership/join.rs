@@ -62,7 +62,7 @@ impl Membership {
     ///
     /// # Errors
     ///
-    /// The errors of [`Handle::change`], and [`Refusal::NotReached`]. For the name of a reachable member only after it has had
+    /// The errors of [`Handle::change_cluster`], and [`Refusal::NotReached`]. For the name of a reachable member only after it has had
     /// the time to become unreachable.
     pub async fn join(&self, member: Member) -> Result<JoinAnswer, Refusal> {
         let request = JoinRequest {

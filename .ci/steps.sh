@@ -71,7 +71,7 @@ run_booted() {
 # run_pytest PROGRAMS PATH...: the tests mostly wait, and a worker with its processes uses about a seventh of a core.
 run_pytest() { counted tests/v3/run --programs "$1" --numprocesses 7 --dist loadfile --durations 10 "${@:2}"; }
 
-define lint 'gate full' only-cpu 'git python3 python3-venv npm shellcheck' 'ruff, mypy, shellcheck, ESLint and tsc'
+define lint 'gate full' only-cpu 'git python3 python3-venv nodejs shellcheck' 'ruff, mypy, shellcheck, ESLint and tsc'
 step_lint() { counted .ci/lint; }
 
 define workflows 'gate full' only-cpu '' 'actionlint on the workflows of GitHub Actions'
@@ -156,7 +156,7 @@ step_soak() { counted tests/soak/run --programs "$release" --seed "${CI_SOAK_SEE
 define discovery full 'root release' 'iproute2 curl python3' 'discovery in network namespaces'
 step_discovery() { counted env PROGRAMS="$release" tests/system/discovery -n 1 -s 3; }
 
-define clients full release 'python3 python3-venv npm curl etcd-client etcd-server golang-go golang-github-docker-libkv-dev libssl-dev pkg-config' \
+define clients full release 'python3 python3-venv nodejs curl etcd-client etcd-server golang-go golang-github-docker-libkv-dev libssl-dev pkg-config' \
   'v2 clients of other projects'
 step_clients() { counted env PROGRAMS="$release" tests/clients/run; }
 

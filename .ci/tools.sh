@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The tools of the steps of .ci/run: Debian packages, and two programs from conda-forge or crates.io.
+# The tools of the steps of .ci/run: Debian packages, Node.js from conda-forge, and two programs from conda-forge or crates.io.
 # shellcheck disable=SC2154 # .ci/run sets may_install and work.
 
 # has_tool NAME: whether the host has what this package or crate provides, from whatever source.
@@ -22,6 +22,7 @@ has_tool() {
     libnss3-tools) command -v pk12util ;;
     libssl-dev) pkg-config --exists openssl ;;
     nginx-light) test -x /usr/sbin/nginx ;;
+    nodejs) node -e 'process.exit(parseInt(process.versions.node) >= 26 ? 0 : 1)' ;;
     postgresql) compgen -G '/usr/lib/postgresql/*/bin/initdb' ;;
     procps) test -x /usr/bin/pkill ;;
     python3-venv) python3 -c 'import ensurepip' ;;
@@ -41,6 +42,7 @@ provide_tools() {
     if has_tool "$tool"; then continue; fi
     case $tool in
       cargo-deny | mdbook) crates+=("$tool") ;;
+      nodejs) install_nodejs ;;
       # Their suites install them. The earlier suites run without Debian's etcd and nginx.
       etcd-* | golang-* | nginx-light) $may_install || packages+=("$tool") ;;
       *) packages+=("$tool") ;;
@@ -61,6 +63,16 @@ provide_tools() {
 install_packages() {
   local apt=(env DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends "$@")
   "${apt[@]}" || { apt-get update -q && "${apt[@]}"; }
+}
+
+# install_nodejs: use the build of conda-forge, because that of Debian 12 is too old.
+install_nodejs() {
+  if ! $may_install || ! command -v micromamba >/dev/null; then
+    echo "missing tools: Node.js 26 or later, which --install provides if the host has micromamba" >&2
+    return 1
+  fi
+  micromamba create --quiet --yes --prefix "$work/nodejs" --channel conda-forge 'nodejs>=26'
+  PATH=$work/nodejs/bin:$PATH
 }
 
 # install_crates NAME...: prefer the builds of conda-forge, because compiling these takes minutes.

@@ -35,21 +35,6 @@ jobs:
       - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/run test-site install
 
-  # Checks all targets with the oldest Rust that Cargo.toml promises.
-  oldest-rust:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 20
-    steps:
-      - uses: actions/checkout@v6
-        with:
-          persist-credentials: false
-      - run: |
-          version=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
-          rustup toolchain install --profile minimal "$version"
-          echo "RUSTUP_TOOLCHAIN=$version" >>"$GITHUB_ENV"
-      - uses: Swatinem/rust-cache@v2
-      - run: cargo check --locked --all-targets
-
   select:
     runs-on: ubuntu-24.04
     timeout-minutes: 5

@@ -103,7 +103,7 @@ fn a_self_signed_certificate_expires() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("all.pem");
     for (year, is_trusted) in [(2020, false), (2999, true)] {
-        let key = rcgen::KeyPair::generate().expect("a key");
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         let mut params = rcgen::CertificateParams::default();
         params.not_after = rcgen::date_time_ymd(year, 1, 1);
         let certificate = params.self_signed(&key).expect("signed");

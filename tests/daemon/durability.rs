@@ -40,8 +40,8 @@ fn five_killed_members_restart() {
     cluster.members.iter_mut().for_each(Member::kill);
     cluster.members.iter_mut().for_each(Member::start);
     cluster.wait_until_formed();
-    for number in 0..5 {
-        let answer = cluster.members[number].get("/v2/keys/kept?quorum=true");
+    for member in &cluster.members {
+        let answer = member.get("/v2/keys/kept?quorum=true");
         assert_eq!(answer.expect("it serves").status, 200);
     }
     check_hashes(&cluster);

@@ -42,8 +42,8 @@ fn a_rebuilt_member_is_a_voter_again() {
     fs::remove_dir_all(cluster.directory().join("m2.etcd")).expect("it was there");
     cluster.members[2].start();
     cluster.wait_for(2, |member| has(member, "before"));
-    for number in 0..3 {
-        assert_eq!(count_members(&cluster.members[number]), 3);
+    for member in &cluster.members[..3] {
+        assert_eq!(count_members(member), 3);
     }
     // Two of three voters are left if the rebuilt member is a voter.
     wait_until_three_vote(&cluster);

@@ -22,8 +22,8 @@ pub fn with_a_standby(arguments: &[&str]) -> Cluster {
 fn start_first(cluster: &mut Cluster, size: usize) {
     cluster.members[0].start();
     cluster.wait_for_size(0, 1);
-    for number in 1..size {
-        cluster.members[number].start();
+    for member in &mut cluster.members[1..size] {
+        member.start();
     }
     for number in 0..size {
         cluster.wait_for_size(number, size);

@@ -24,9 +24,9 @@ fn flags(authority: &Authority, prefix: &str, name: &str) -> [String; 3] {
 fn prepare(size: usize, prefix: &str) -> (Cluster, Authority) {
     let mut cluster = Cluster::prepare(size, &[]);
     let authority = Authority::new(&cluster.directory().join("tls"));
-    for number in 0..size {
+    for (number, member) in cluster.members.iter_mut().enumerate() {
         for flag in flags(&authority, prefix, &format!("m{number}")) {
-            cluster.members[number].add_argument(&flag);
+            member.add_argument(&flag);
         }
     }
     (cluster, authority)

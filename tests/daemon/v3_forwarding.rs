@@ -140,7 +140,11 @@ async fn tls_prefers_http_1_and_the_certificate_of_a_proxy_gives_no_rights() {
     let mut roots = RootCertStore::empty();
     roots.add(read(authority.certificate())).expect("a CA");
     let key = PrivateKeyDer::from_pem_file(key).expect("a key");
-    let config = ClientConfig::builder()
+    #[expect(deprecated, reason = "the server uses this provider too")]
+    let provider = tokio_rustls::rustls::crypto::ring::default_provider();
+    let config = ClientConfig::builder_with_provider(provider.into())
+        .with_safe_default_protocol_versions()
+        .expect("versions")
         .with_root_certificates(roots)
         .with_client_auth_cert(vec![read(certificate)], key);
     let config = config.expect("a configuration");

@@ -31,9 +31,9 @@ pub fn snapshot(bytes: &[u8]) {
             .iter()
             .fold(0, |sum: u16, byte| sum.rotate_left(3) ^ u16::from(*byte)),
     );
-    for patch in bytes.chunks_exact(3).take(1 + bytes.len() % 8) {
-        let place = usize::from(u16::from_le_bytes([patch[0], patch[1]])) + salt;
-        file[PLACES[place % PLACES.len()]] = patch[2];
+    for &[low, high, byte] in bytes.as_chunks().0.iter().take(1 + bytes.len() % 8) {
+        let place = usize::from(u16::from_le_bytes([low, high])) + salt;
+        file[PLACES[place % PLACES.len()]] = byte;
     }
     for meta in [16, PAGE_BYTES + 16] {
         let fnv = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
@@ -96,9 +96,9 @@ pub fn log(bytes: &[u8]) {
     let _ = decode_snapshot(bytes.to_vec().into());
     read(&[bytes, bytes]);
     let mut segment = SEGMENT.to_vec();
-    for patch in bytes.chunks_exact(3).take(1 + bytes.len() % 4) {
-        let place = usize::from(u16::from_le_bytes([patch[0], patch[1]])) + bytes.len();
-        segment[place % SEGMENT.len()] = patch[2];
+    for &[low, high, byte] in bytes.as_chunks().0.iter().take(1 + bytes.len() % 4) {
+        let place = usize::from(u16::from_le_bytes([low, high])) + bytes.len();
+        segment[place % SEGMENT.len()] = byte;
     }
     let whole = read(&[SEGMENT]);
     assert!(whole.len() > 30);

@@ -46,12 +46,12 @@ fn limits() -> HistoryLimits {
 pub fn frames(bytes: &[u8]) {
     let mut rest = BytesMut::from(bytes);
     loop {
-        let before = rest.clone();
+        let mut before = rest.clone();
         let Some(again) = encode_again(&mut rest) else {
             break;
         };
         assert_eq!(again, before[..before.len() - rest.len()]);
-        if let Some(body) = decode_message(&mut before.clone()) {
+        if let Some(body) = decode_message(&mut before) {
             let sent = encode_message(&body).expect("small enough");
             // A list without commands is not sent.
             assert!(sent == again || sent.is_empty(), "{body:?}");
@@ -72,11 +72,11 @@ pub fn admissions(changes: &[u8]) {
         bytes.extend(signature);
     }
     let original = bytes.clone();
-    for change in changes.chunks_exact(3).take(100) {
-        let at = usize::from(u16::from_le_bytes([change[0], change[1]])) % bytes.len();
-        bytes[at] ^= change[2];
+    for &[low, high, mask] in changes.as_chunks().0.iter().take(100) {
+        let at = usize::from(u16::from_le_bytes([low, high])) % bytes.len();
+        bytes[at] ^= mask;
     }
-    let admissions = bytes.chunks_exact(BYTES).filter_map(|part| {
+    let admissions = bytes.as_chunks::<BYTES>().0.iter().filter_map(|part| {
         let (by, rest) = part.split_first_chunk()?;
         let (key, signature) = rest.split_first_chunk()?;
         Some(SignedAdmission {

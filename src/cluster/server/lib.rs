@@ -6,10 +6,12 @@
 //! - `service`: the authorized operations to which `http` and `grpc` translate.
 //! - `console`: the page for browsers.
 //! - `discovery`: the discovery service.
+//! - `memory`: returns freed memory to the system.
 
 mod console;
 pub mod discovery;
 mod grpc;
 pub mod http;
+mod memory;
 pub mod server;
 mod service;

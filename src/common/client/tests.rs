@@ -333,7 +333,7 @@ async fn a_write_without_an_answer_is_repeated_only_where_it_is_applied_once() {
 async fn the_request_for_drains_replaces_an_expired_certificate() {
     let folder = tempfile::tempdir().expect("a folder");
     let (ca, key) = (folder.path().join("cert"), folder.path().join("key"));
-    let pair = rcgen::KeyPair::generate().expect("a key");
+    let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     let mut params = rcgen::CertificateParams::default();
     params.not_after = rcgen::date_time_ymd(2020, 1, 1);
     std::fs::write(&ca, params.self_signed(&pair).expect("signed").pem()).expect("written");

@@ -23,7 +23,7 @@ impl Authority {
         let mut params = CertificateParams::new(Vec::new()).expect("parameters");
         params.not_after = rcgen::date_time_ymd(year, 1, 1);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let key = KeyPair::generate().expect("a key");
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         let issuer = CertifiedIssuer::self_signed(params, key).expect("signed");
         fs::write(folder.join("ca.crt"), issuer.pem()).expect("written");
         Self {
@@ -45,7 +45,7 @@ impl Authority {
     /// The same for other hosts.
     pub fn sign_for(&self, name: &str, hosts: &[&str]) -> (PathBuf, PathBuf) {
         let hosts: Vec<String> = hosts.iter().map(|&host| host.to_owned()).collect();
-        let key = KeyPair::generate().expect("a key");
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         let mut params = CertificateParams::new(hosts).expect("parameters");
         params.distinguished_name.push(DnType::CommonName, name);
         let signed = params.signed_by(&key, &self.issuer).expect("signed");

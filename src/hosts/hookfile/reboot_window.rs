@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use jiff::civil::Time;
-use jiff::{ToSpan, Zoned};
+use jiff::{ToSpan, ZonedDateTime};
 
 use oxetcd_base::util::{duration, environment_file, user_file};
 
@@ -73,16 +73,21 @@ impl RebootWindow {
     ///
     /// If daylight saving time skips from 02:00 to 03:00, a window that starts at 02:30 opens at
     /// 03:30. If 02:30 occurs twice, the window opens at the first occurrence.
-    pub fn find_opening(&self, now: &Zoned) -> Option<Zoned> {
+    pub fn find_opening(&self, now: &ZonedDateTime) -> Option<ZonedDateTime> {
         let dates = now.date().saturating_sub(8.days()).series(1.day());
-        let is_open = |start: &Zoned| now.duration_since(start).unsigned_abs() <= self.length;
+        let is_open =
+            |start: &ZonedDateTime| now.duration_since(start).unsigned_abs() <= self.length;
 
         dates
             .filter(|date| {
                 let weekday = date.weekday().to_sunday_zero_offset();
                 self.days[usize::from(weekday.unsigned_abs())]
             })
-            .filter_map(|date| now.time_zone().to_zoned(date.to_datetime(self.time)).ok())
+            .filter_map(|date| {
+                now.time_zone()
+                    .to_zoned_datetime(date.to_datetime(self.time))
+                    .ok()
+            })
             .find(|start| start > now || is_open(start))
             .filter(|start| start > now)
     }
@@ -209,7 +214,7 @@ mod tests {
             let window = RebootWindow::parse(start, length)
                 .expect("valid")
                 .expect("a window");
-            let found = window.find_opening(&at(now).to_zoned(zone.clone()));
+            let found = window.find_opening(&at(now).to_zoned_datetime(zone.clone()));
             assert_eq!(
                 found.map(|time| time.timestamp()),
                 opening.map(at),

@@ -70,6 +70,7 @@ impl<'a> Observer<'a> {
     }
 
     /// Observes the cluster until the job has a verdict. Fails with the question that the cluster has not answered.
+    #[expect(clippy::result_large_err, reason = "it returns once for each wait")]
     pub(crate) async fn await_verdict(&mut self) -> Result<ChangeVerdict, (Question, Exit)> {
         let start = Instant::now();
         let mut previous = None;

@@ -10,7 +10,7 @@ use oxetcd_system::config::validate::service::{self, DiscoveryAction};
 use oxetcd_system::config::{DiscoveryConfig, TokenStorage, help, list_discovery_paths, summary};
 use oxetcd_system::host::logging::Logging;
 use oxetcd_system::host::owner::switch_to_owner;
-use oxetcd_system::host::{Failure, exit, memory, signals, stderr, systemd};
+use oxetcd_system::host::{Failure, exit, signals, stderr, systemd};
 use oxetcd_system::net::tls::{self, Acceptor, Connector};
 
 use super::Service;
@@ -49,7 +49,7 @@ pub fn main() -> ExitCode {
         }
         Ok(DiscoveryAction::Run(config)) => {
             let _logging = Logging::start(config.verbosity);
-            memory::spawn_purge_thread();
+            crate::memory::spawn_purge_thread();
             match run_until_signal(*config) {
                 Ok(()) => ExitCode::SUCCESS,
                 Err(failure) => {

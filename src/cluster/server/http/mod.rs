@@ -335,6 +335,7 @@ impl ApiState {
     }
 
     /// Authorizes a request, and reads the body of an administrative `PUT`, or of a `POST` to the history.
+    #[expect(clippy::result_large_err, reason = "the error is the response")]
     async fn admit(
         &self,
         port: &Port,
@@ -363,6 +364,7 @@ impl ApiState {
     }
 
     /// Waits for the latest access rules if the route needs them, since this member may be behind.
+    #[expect(clippy::result_large_err, reason = "the error is the response")]
     async fn apply_latest_rules(
         &self,
         route: Route<'_>,
@@ -400,6 +402,7 @@ impl ApiState {
     }
 
     /// Identifies the caller, and checks the permission that the route needs.
+    #[expect(clippy::result_large_err, reason = "the error is the response")]
     async fn identify(
         &self,
         port: &Port,

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use oxetcd_system::config::sources::env;
 use oxetcd_system::config::{Action, help, list_data_paths, read_action, summary};
 use oxetcd_system::host::logging::Logging;
-use oxetcd_system::host::{Failure, exit, memory, stderr, systemd};
+use oxetcd_system::host::{Failure, exit, stderr, systemd};
 
 use super::{Tls, daemon, dry_run};
 
@@ -55,7 +55,7 @@ pub fn main() -> ExitCode {
         Ok(Action::Run { config, notes }) => {
             let logging = Logging::start(config.verbosity);
             logging.set_level(config.verbosity, config.etcd3.log_level);
-            memory::spawn_purge_thread();
+            crate::memory::spawn_purge_thread();
             for note in notes {
                 tracing::warn!("{note}");
             }

@@ -45,11 +45,10 @@ pub(crate) enum Rule {
 impl Rule {
     /// Returns whether the rule is enforced, which it always is outside of tests.
     pub(crate) fn applies(self) -> bool {
-        #[cfg(test)]
-        if REMOVED.get() == Some(self) {
-            return false;
+        cfg_select! {
+            test => REMOVED.get() != Some(self),
+            _ => true,
         }
-        true
     }
 }
 

@@ -7,7 +7,7 @@
 //! - [`exit`]: why a program fails, its exit status, and what a panic does.
 //! - [`logging`]: log messages, to stderr or to the journal. [`log_limit`]: how often one is repeated.
 //! - [`log_queue`]: output that does not wait for a stalled log.
-//! - [`memory`]: returning freed memory to the system. `memory_limit`: the memory of the host or cgroup.
+//! - `memory_limit`: the memory of the host or cgroup.
 //! - [`owner`]: running as the owner of the data directory.
 //! - [`process`]: what this process uses, and the space left on a disk.
 //! - [`procfs`]: the processes and sockets in `/proc`.
@@ -26,7 +26,6 @@ pub mod extended_attributes;
 pub mod log_limit;
 pub mod log_queue;
 pub mod logging;
-pub mod memory;
 pub mod memory_limit;
 pub mod owner;
 pub mod process;

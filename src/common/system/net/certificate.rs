@@ -171,7 +171,7 @@ mod tests {
         if let Some(name) = name {
             params.distinguished_name.push(DnType::CommonName, name);
         }
-        let key = KeyPair::generate().expect("a key");
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         let certificate = params.self_signed(&key).expect("a certificate");
         certificate.der().clone()
     }
@@ -185,10 +185,10 @@ mod tests {
         };
         let mut authority = parameters("authority");
         authority.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
-        let key = KeyPair::generate().expect("a key");
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         let own = authority.self_signed(&key).expect("a certificate");
         let issuer = rcgen::Issuer::new(authority, key);
-        let other = KeyPair::generate().expect("a key");
+        let other = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         let server = parameters("server").signed_by(&other, &issuer);
         assert!(can_verify(own.der()) && can_verify(&certificate(Some("alone"))));
         assert!(!can_verify(server.expect("a certificate").der()));
@@ -201,7 +201,7 @@ mod tests {
         subject.push(DnType::CommonName, "Users");
         // The same type by its number, since rcgen would replace the first.
         subject.push(DnType::CustomDnType(vec![2, 5, 4, 3]), "alice");
-        let key = KeyPair::generate().expect("a key");
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         let own = parameters.self_signed(&key).expect("a certificate");
         assert_eq!(common_name(own.der()).as_deref(), Some("alice"));
     }

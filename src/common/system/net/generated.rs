@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use rcgen::{CertificateParams, KeyPair, PKCS_ECDSA_P256_SHA256};
 use tokio_rustls::rustls::client::danger::{
     HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
 };
@@ -27,13 +28,16 @@ pub(super) fn server_config(
     provider: Arc<CryptoProvider>,
     versions: &[&'static SupportedProtocolVersion],
 ) -> Result<ServerConfig, rustls::Error> {
-    let made = rcgen::generate_simple_self_signed(vec![NAME.to_owned()]);
-    let made = made.map_err(|error| rustls::Error::General(error.to_string()))?;
-    let key = PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
+    let to_error = |error: rcgen::Error| rustls::Error::General(error.to_string());
+    let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(to_error)?;
+    let params = CertificateParams::new([NAME.to_owned()]).map_err(to_error)?;
+    let certificate = params.self_signed(&key).map_err(to_error)?;
+
+    let key = PrivatePkcs8KeyDer::from(key.serialize_der());
     ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(versions)?
         .with_no_client_auth()
-        .with_single_cert(vec![made.cert.der().clone()], PrivateKeyDer::Pkcs8(key))
+        .with_single_cert(vec![certificate.der().clone()], PrivateKeyDer::Pkcs8(key))
 }
 
 /// Returns the settings of a client that accepts any certificate, and its verifier.

@@ -246,10 +246,7 @@ fn check_protocol(stream: TlsStream<Socket>) -> io::Result<TlsStream<Socket>> {
 
 /// Only the key exchange that members use. A stranger could ask for one that takes the listener twenty times as long.
 fn provider() -> Arc<CryptoProvider> {
-    Arc::new(CryptoProvider {
-        kx_groups: vec![ring::kx_group::X25519],
-        ..ring::default_provider()
-    })
+    Arc::new(super::tls::provider_with(&[ring::kx_group::X25519]))
 }
 
 fn configs(files: Option<&TlsFiles>, policy: &TlsPolicy) -> Result<Configs, Error> {

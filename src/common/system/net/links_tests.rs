@@ -44,10 +44,7 @@ async fn both_ends_have_the_same_binding_and_each_connection_another() {
 #[tokio::test]
 async fn an_expensive_key_exchange_is_refused() {
     let [stranger, member] = [(); 2].map(|()| LinkTls::open(None).expect("a certificate"));
-    let provider = Arc::new(CryptoProvider {
-        kx_groups: vec![ring::kx_group::SECP384R1],
-        ..ring::default_provider()
-    });
+    let provider = Arc::new(crate::net::tls::provider_with(&[ring::kx_group::SECP384R1]));
     let mut client = ClientConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(VERSIONS)
         .expect("TLS 1.3")

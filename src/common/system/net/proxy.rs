@@ -63,7 +63,7 @@ impl Proxy {
     fn parse(url: String) -> Option<Self> {
         let found = Matcher::builder()
             .all(url)
-            .build()
+            .build_lossy()
             .intercept(&Uri::from_static("http://any/"))?;
         let address = Address::parse_with_port(&found.uri().to_string(), 80).ok()?;
         let authorization = found.basic_auth().cloned();
@@ -133,7 +133,7 @@ fn is_exempt(server: &Address) -> bool {
             .host
             .parse()
             .is_ok_and(|ip: Ipv4Addr| ip.is_link_local());
-    // The matcher knows neither ports nor that * includes addresses.
+    // Remove the server's port from the entries, because the matcher knows no ports.
     let (list, port) = (variable("NO_PROXY"), format!(":{}", server.port));
     let entries: Vec<&str> = list
         .split(',')
@@ -142,12 +142,11 @@ fn is_exempt(server: &Address) -> bool {
     let matcher = Matcher::builder()
         .all("http://any")
         .no(entries.join(","))
-        .build();
-    let is_listed = entries.contains(&"*")
-        || server
-            .url()
-            .parse()
-            .is_ok_and(|url| matcher.intercept(&url).is_none());
+        .build_lossy();
+    let is_listed = server
+        .url()
+        .parse()
+        .is_ok_and(|url| matcher.intercept(&url).is_none());
     server.is_socket() || server.is_loopback() || is_link_local || is_listed
 }
 

@@ -167,7 +167,7 @@ mod tests {
 
     /// Returns certificates by their name, the year of their expiry, and the name of their issuer.
     fn sign(all: &[(&str, i32, &str)]) -> Vec<CertificateDer<'static>> {
-        let key = KeyPair::generate().expect("a key");
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         let params = |name: &str, year| {
             let mut params = CertificateParams::default();
             params.distinguished_name.push(DnType::CommonName, name);

@@ -4,7 +4,7 @@
 use std::fs;
 use std::time::Duration;
 
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use serde_json::Value;
 use tokio::process::Command;
 use tokio::time::sleep;
@@ -21,7 +21,7 @@ const INHIBITORS: &str = "/run/systemd/inhibit";
 /// Returns why the reboot must wait, if it must: the reboot window is closed, or a systemd
 /// inhibitor blocks the reboot.
 pub(super) async fn find_restraint(window: Option<RebootWindow>) -> Option<String> {
-    match window.and_then(|window| window.find_opening(&Zoned::now())) {
+    match window.and_then(|window| window.find_opening(&ZonedDateTime::now())) {
         Some(opening) => Some(format!(
             "the reboot window, which opens {}; to reboot now, run: etcdctl reboot",
             opening.strftime("%a %Y-%m-%d %H:%M %:z")

@@ -186,7 +186,7 @@ impl Authority {
         let failed = |error| Error::Certificate(AUTHORITY.to_owned(), error);
         let host = LOCAL[0];
         let params = new_params(host, vec![host.to_owned()], 1)?;
-        let key = KeyPair::generate().map_err(failed)?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(failed)?;
         let signed = params.signed_by(&key, &self.issuer).map_err(failed)?;
         let verifier = Connector::open(Trust::Only(certificate.to_owned()), None);
         let is_trusted =
@@ -377,7 +377,7 @@ fn get_or_create_key(path: &Path, certificate: &Path) -> Result<KeyPair, Error> 
     if certificate.exists() {
         return Err(Error::NoKey(certificate.to_owned(), path.to_owned()));
     }
-    let key = KeyPair::generate().map_err(unusable)?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(unusable)?;
     create_file(path, &key.serialize_pem())?;
     Ok(key)
 }

@@ -251,7 +251,7 @@ impl Takeover {
                 }
                 (
                     record,
-                    Some((directory, content)).filter(|_| phase != Phase::Serving),
+                    (phase != Phase::Serving).then_some((directory, content)),
                 )
             }
             (Some(record), None) if phase > Phase::Waiting => (record, None),

@@ -1,6 +1,6 @@
 //! The end of a chunked body. hyper decodes it; this only finds where the next request begins.
 
-use memchr::memchr;
+use memchr::{memchr, memchr2};
 
 /// The expected syntax element.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -11,7 +11,7 @@ enum Part {
     Extension(u64),
     /// This number of bytes: the rest of a chunk and its line end.
     Data(u64),
-    /// A line of the trailer, or the empty line that ends the body. Only CR LF ends a line here, as for hyper.
+    /// A line of the trailer, or the empty line that ends the body. As for hyper, only CR LF may end a line here.
     Trailer,
     /// The rest of a line of the trailer.
     TrailerLine,
@@ -68,8 +68,9 @@ impl Chunks {
                     }
                 }
                 Part::Trailer if *byte == b'\r' => (Part::LastLf, after),
-                Part::Trailer | Part::TrailerLine => match memchr(b'\r', rest) {
+                Part::Trailer | Part::TrailerLine => match memchr2(b'\r', b'\n', rest) {
                     None => (Part::TrailerLine, &rest[rest.len()..]),
+                    Some(end) if rest[end] == b'\n' => (Part::Malformed, &rest[end + 1..]),
                     Some(end) => (Part::TrailerLf, &rest[end + 1..]),
                 },
                 Part::TrailerLf if *byte == b'\n' => (Part::Trailer, after),
@@ -88,12 +89,11 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    const BODIES: [&str; 5] = [
+    const BODIES: [&str; 4] = [
         "5\r\nvalue\r\n3\r\n=xy\r\n0\r\n\r\n",
         "A;name=value\r\n0123456789\r\n000\r\nOne: 1\r\nTwo: 2\r\n\r\n",
         "0\r\n\r\n",
         "1\r\n0\r\n0;x\r\n\r\n",
-        "0\r\nOne: 1\n\nTwo: 2\r\n\r\n",
     ];
 
     proptest! {

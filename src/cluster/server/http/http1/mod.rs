@@ -6,7 +6,7 @@
 //! - `input`: hyper calls the service as soon as it has a whole head, before it reads on. With `half_close` it does not read
 //!   between the end of a request and the end of its response.
 //! - `head`: it cuts a request target at `#`, rejects certain bytes in it, and limits its length.
-//! - `chunks`: only CR LF ends a trailer line, and a malformed body ends the connection.
+//! - `chunks`: a bare LF in a trailer is malformed, and a malformed body ends the connection.
 //! - `socket`: it responds to a malformed request itself, in one write without a body, and then closes. It repeats a write
 //!   that returned `Pending`.
 //!   It also flushes while the service is pending, which lets a waiting v3 call notice the end of its connection.

@@ -11,7 +11,7 @@ use oxetcd_lifecycle::membership::enrolment::Verdict;
 use oxetcd_system::net::explain::Expired;
 
 use super::causes::{BUSY_PASSWORDS, denied_status, explain, name_refusal, refusal_status};
-use super::{ETCD_INDEX, JSON, Reply, ask_to_retry, number, whole};
+use super::{ETCD_INDEX, JSON, Reply, ask_to_retry, whole};
 use crate::http::auth::denied::Denied;
 use crate::http::v2::json;
 use crate::service::Refused;
@@ -48,7 +48,7 @@ pub(in crate::http) fn refused_member_change(why: &str) -> Reply {
 pub(in crate::http) fn v2_disabled(index: u64) -> Reply {
     let text = "404 page not found: the v2 API is off at this address (see enable-v2)";
     let mut reply = message(StatusCode::NOT_FOUND, text);
-    reply.headers_mut().insert(ETCD_INDEX, number(index));
+    reply.headers_mut().insert(ETCD_INDEX, index.into());
     reply
 }
 

@@ -222,7 +222,7 @@ pub(super) fn not_allowed(allow: &'static str) -> Reply {
 
 /// Redirects the request, with the same method; none if `url` is not valid in a header.
 pub(super) fn redirect(url: &str) -> Option<Reply> {
-    let location = HeaderValue::from_str(url).ok()?;
+    let location = HeaderValue::from_bytes(url.as_bytes()).ok()?;
     let mut reply = without_body(StatusCode::TEMPORARY_REDIRECT);
     reply.headers_mut().insert(LOCATION, location);
     Some(reply)
@@ -234,15 +234,10 @@ fn indexed(status: StatusCode, position: Position, body: Body) -> Reply {
     let headers = reply.headers_mut();
     headers.reserve(5);
     headers.insert(CONTENT_TYPE, JSON);
-    headers.insert(ETCD_INDEX, number(position.index));
-    headers.insert(RAFT_INDEX, number(position.raft_index));
-    headers.insert(RAFT_TERM, number(position.raft_term));
+    headers.insert(ETCD_INDEX, position.index.into());
+    headers.insert(RAFT_INDEX, position.raft_index.into());
+    headers.insert(RAFT_TERM, position.raft_term.into());
     reply
-}
-
-/// Formats a number as the value of a header. `HeaderValue::from` allocates twice.
-fn number(number: u64) -> HeaderValue {
-    HeaderValue::from_str(itoa::Buffer::new().format(number)).unwrap_or_else(|_| number.into())
 }
 
 fn without_body(status: StatusCode) -> Reply {

@@ -7,8 +7,6 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
-use argon2::password_hash::SaltString;
-use argon2::password_hash::rand_core::OsRng;
 use argon2::{Argon2, PasswordHash, PasswordHasher, PasswordVerifier};
 use tokio::sync::{AcquireError, OnceCell, Semaphore};
 
@@ -82,13 +80,12 @@ impl Passwords {
     /// [`Busy`]: the request timed out while waiting for other passwords to be hashed.
     pub(crate) async fn hash(&self, password: String) -> Result<String, Busy> {
         let hash = move || {
-            let salt = SaltString::generate(&mut OsRng);
-            let hash = Argon2::default().hash_password(password.as_bytes(), &salt);
+            let hash = Argon2::default().hash_password(password.as_bytes());
             hash.map(|hash| hash.to_string())
         };
 
         // Map a hashing error to `Busy` too, because it is too rare to need its own error type.
-        // With Argon2's default parameters, hashing fails only for a password above 4 GiB.
+        // With Argon2's default parameters, hashing fails only for a password above 4 GiB, or without random numbers.
         self.run_limited(None, hash).await?.map_err(|_| Busy)
     }
 
@@ -157,10 +154,11 @@ impl Passwords {
                 return bcrypt::verify(&password, &hash).unwrap_or(false);
             }
 
-            let hash = PasswordHash::new(&hash);
-            let verified =
-                hash.and_then(|hash| Argon2::default().verify_password(password.as_bytes(), &hash));
-            verified.is_ok()
+            PasswordHash::new(&hash).is_ok_and(|hash| {
+                Argon2::default()
+                    .verify_password(password.as_bytes(), &hash)
+                    .is_ok()
+            })
         };
 
         let is_valid = self.run_limited(address, verify).await?;

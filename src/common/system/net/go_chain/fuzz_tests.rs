@@ -7,7 +7,6 @@ use rcgen::{
     ExtendedKeyUsagePurpose, GeneralSubtree, IsCa, Issuer, KeyPair, KeyUsagePurpose,
     NameConstraints, PKCS_ED25519, SanType, SigningKey,
 };
-use tokio_rustls::rustls::crypto::ring::default_provider;
 
 use oxetcd_testing::mutation::{Mutator, fuzz};
 
@@ -115,7 +114,7 @@ fn is_admitted(certificates: &[Vec<u8>; 3]) -> bool {
     let [client, intermediate, root] = certificates.clone().map(CertificateDer::from);
     let verifier = GoVerifier::new(
         &[root],
-        default_provider().signature_verification_algorithms,
+        crate::net::tls::provider().signature_verification_algorithms,
     );
     verifier
         .verify_client_cert(&client, &[intermediate], UnixTime::now())

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use p256::elliptic_curve::sec1::ToEncodedPoint;
+use p256::elliptic_curve::sec1::ToSec1Point;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData, SanType, SerialNumber,
@@ -41,7 +41,7 @@ impl Ca {
         let mut candidates = (0..=u8::MAX).map(|count| secret.derive(&[b'c', b'a', count]));
         let private = candidates.find_map(|bytes| p256::SecretKey::from_slice(&bytes).ok());
         let private = private.ok_or_else(|| Error::library("the secret gives no key"))?;
-        let point = private.public_key().to_encoded_point(false);
+        let point = private.public_key().to_sec1_point(false);
         let key = P256Key(point.as_bytes().try_into().map_err(Error::library)?);
         let pair = EcdsaKeyPair::from_private_key_and_public_key(
             &ECDSA_P256_SHA256_ASN1_SIGNING,
@@ -112,7 +112,9 @@ impl Ca {
 impl HostKey {
     /// Makes a random key.
     pub fn generate() -> Result<Self, Error> {
-        KeyPair::generate().map(Self).map_err(Error::library)
+        KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
+            .map(Self)
+            .map_err(Error::library)
     }
 
     /// Parses a P-256 key in PKCS#8.

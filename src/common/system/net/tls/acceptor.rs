@@ -20,7 +20,7 @@ use super::files::{
     add_ca_certificates, certificates, check_validity, identity, mismatch, read_ca_expiry,
     read_expiry, to_issuers,
 };
-use super::{Error, Prepared, protocols, with_timeout};
+use super::{Error, Prepared, SERVER_GROUPS, protocols, with_timeout};
 use crate::config::{TlsFiles, TlsPolicy};
 use crate::net::dated::Dated;
 use crate::net::go_chain::GoVerifier;
@@ -95,7 +95,7 @@ impl Acceptor {
 
     /// Serves with managed certificates, and the versions and cipher suites of `policy`.
     pub fn of_managed(tls: &Arc<MemberTls>, policy: &TlsPolicy) -> Result<Self, Error> {
-        let (provider, versions) = protocols(policy);
+        let (provider, versions) = protocols(policy, SERVER_GROUPS);
         let config = tls.server_config(provider, versions)?;
         let current = Accepting::new(config, None, generated::EXPIRY);
         Ok(Self {
@@ -271,7 +271,7 @@ impl Acceptor {
 }
 
 fn acceptor(files: Option<&TlsFiles>, policy: &TlsPolicy) -> Result<Accepting, Error> {
-    let (provider, versions) = protocols(policy);
+    let (provider, versions) = protocols(policy, SERVER_GROUPS);
     let ((mut config, clients), expiry) = match files {
         Some(files) => {
             // The peer port may have a second certificate, for the connections that its member opens.

@@ -20,7 +20,7 @@ use super::files::{
     add_ca_certificates, certificates, check_validity, identity, mismatch, read_ca_expiry,
     read_expiry, to_issuers,
 };
-use super::{Error, Prepared, protocols, with_timeout};
+use super::{CLIENT_GROUPS, Error, Prepared, protocols, with_timeout};
 use crate::config::{TlsFiles, TlsPolicy};
 use crate::net::dated::Dated;
 use crate::net::generated::{self, AnyCertificate};
@@ -374,7 +374,7 @@ fn connector(
     own: Option<&TlsFiles>,
     policy: &TlsPolicy,
 ) -> Result<Connecting, Error> {
-    let (provider, versions) = protocols(policy);
+    let (provider, versions) = protocols(policy, CLIENT_GROUPS);
     let (config, servers) = if policy.is_generated {
         generated::client_config(provider, versions).map_err(Error::library)?
     } else {

@@ -15,7 +15,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::timeout;
-use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
+use tokio_rustls::rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
+use tokio_rustls::rustls::crypto::{CryptoProvider, SupportedKxGroup, ring};
 use tokio_rustls::rustls::{self, SupportedProtocolVersion};
 
 use super::explain;
@@ -28,6 +29,15 @@ pub(super) use files::certificates;
 
 /// The timeout for a TLS handshake; then the connection is closed.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+
+type KeyExchanges<'a> = &'a [&'static dyn SupportedKxGroup];
+
+/// The key exchanges that a client offers. In TLS 1.2, they also limit the curve of the server's certificate.
+const CLIENT_GROUPS: KeyExchanges = &[X25519, SECP256R1, SECP384R1];
+
+/// The key exchanges that a server accepts. With P-384 among them, rustls would choose that for almost every
+/// client, which costs a second round trip and about twenty times the CPU time.
+const SERVER_GROUPS: KeyExchanges = &[X25519, SECP256R1];
 
 /// New certificates, read and valid, that are not in effect yet. Several are read before the first takes effect,
 /// so that a reload is complete or changes nothing.
@@ -107,13 +117,14 @@ pub(super) async fn with_timeout<T>(
 /// Returns the cipher suites and the versions that a policy permits for HTTP.
 fn protocols(
     policy: &TlsPolicy,
+    groups: KeyExchanges,
 ) -> (
     Arc<CryptoProvider>,
     &'static [&'static SupportedProtocolVersion],
 ) {
     static VERSIONS: [&SupportedProtocolVersion; 2] =
         [&rustls::version::TLS13, &rustls::version::TLS12];
-    let (mut provider, listed) = (ring::default_provider(), &policy.cipher_suites);
+    let (mut provider, listed) = (provider_with(groups), &policy.cipher_suites);
     provider.cipher_suites.retain(|suite| {
         let is_listed = listed
             .iter()
@@ -129,7 +140,19 @@ fn protocols(
 }
 
 pub(super) fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
+    Arc::new(provider_with(CLIENT_GROUPS))
+}
+
+/// Returns the algorithms of ring, with these key exchanges.
+#[expect(
+    deprecated,
+    reason = "the post-quantum provider would add a second, much larger library in C"
+)]
+pub(super) fn provider_with(groups: KeyExchanges) -> CryptoProvider {
+    CryptoProvider {
+        kx_groups: groups.to_vec(),
+        ..ring::default_provider()
+    }
 }
 
 #[cfg(test)]

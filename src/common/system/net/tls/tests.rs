@@ -86,6 +86,33 @@ async fn with_a_ca_file_clients_need_a_certificate() {
 }
 
 #[tokio::test]
+async fn a_client_that_also_offers_p_384_needs_no_second_round_trip() {
+    let folder = folder();
+    let authority = Authority::new(folder.path());
+    let port = Acceptor::open(files(&authority, "server", false)).expect("good files");
+    let mut roots = RootCertStore::empty();
+    add_ca_certificates(&mut roots, &authority.certificate()).expect("an authority");
+    let provider = provider_with(&[X25519, SECP256R1, SECP384R1]);
+    let config = ClientConfig::builder_with_provider(provider.into())
+        .with_safe_default_protocol_versions()
+        .expect("versions")
+        .with_root_certificates(roots)
+        .with_no_client_auth();
+
+    let (near, far) = duplex(4096);
+    let name = "localhost".try_into().expect("a name");
+    let calling = tokio_rustls::TlsConnector::from(Arc::new(config)).connect(name, near);
+    let (called, served) = tokio::join!(calling, port.accept(far));
+    served.expect("accepted");
+
+    let (_, connection) = called.expect("connected").into_inner();
+    assert_eq!(
+        connection.handshake_kind(),
+        Some(rustls::HandshakeKind::Full)
+    );
+}
+
+#[tokio::test]
 async fn tls_1_2_is_supported() {
     let folder = folder();
     let authority = Authority::new(folder.path());
@@ -159,7 +186,7 @@ async fn a_connection_ends_when_its_authority_is_no_longer_trusted() {
 
 /// Replaces a certificate by one that has expired.
 fn expire(files: &TlsFiles) {
-    let key = rcgen::KeyPair::generate().expect("a key");
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     let mut params = rcgen::CertificateParams::new(vec!["localhost".to_owned()]).expect("valid");
     params.not_before = rcgen::date_time_ymd(2019, 1, 1);
     params.not_after = rcgen::date_time_ymd(2020, 1, 1);

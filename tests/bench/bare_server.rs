@@ -4,8 +4,6 @@
 //! ```text
 //! bare-server ADDRESS
 //! ```
-
-use std::convert::Infallible;
 use std::error::Error;
 use std::net::TcpListener;
 use std::thread;
@@ -25,7 +23,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const BODY: &[u8] = br#"{"action":"get","node":{"key":"/bench/00000001","value":"abcdefghijklmnopqrstuvwxyzabcdefghijklmnopqrstuvwxyzabcdefghijklmnopqrstuvwxyzabcdefghijklmnopqrstuvwxyzabcdefghijklmnopqrstuvwxyzabcdefghijklmnopqrstuvwxyzabcdefghijklmnopqrstuvwxyzabcdefghijklmnopqrstuvwxyzabcdefghijklmnopqrstuvwxyzabcdefghijklmnopqrstuv","modifiedIndex":10017,"createdIndex":10017}}"#;
 
-async fn answer(_: Request<Incoming>) -> Result<Response<Full<Bytes>>, Infallible> {
+async fn answer(_: Request<Incoming>) -> Result<Response<Full<Bytes>>, !> {
     let mut response = Response::new(Full::new(Bytes::from_static(BODY)));
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));

@@ -209,7 +209,7 @@ pub fn environment(case: &Case, service: &str) -> Option<BTreeMap<String, String
     };
     let text = String::from_utf8(recorded.files.get(&path)?.bytes()).expect("text");
     let variable = |line: &str| {
-        let assignment = line.strip_prefix("Environment=\"")?.strip_suffix('"')?;
+        let assignment = line.strip_circumfix("Environment=\"", '"')?;
         let (name, value) = assignment.split_once('=')?;
         Some((String::from(name), String::from(value)))
     };

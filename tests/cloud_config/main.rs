@@ -53,7 +53,7 @@ fn document(case: &Case, host: &Host, server: Option<&http_server::Server>) -> V
         fs::write(&input, case.input.bytes()).expect("a file");
         return vec![String::from("-from-file"), input.display().to_string()];
     }
-    let here = server.map_or_else(String::new, http_server::Server::url);
+    let here = server.map_or_default(http_server::Server::url);
     let real = |argument: &String| argument.replace("http://127.0.0.1:18080", &here);
     case.args.iter().map(real).collect()
 }

@@ -1,6 +1,4 @@
 //! A minimal gRPC client that shows the transport: it sends any bytes, and messages in JSON.
-
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -20,7 +18,7 @@ use tonic::{Code, Status};
 
 use crate::cluster::TIMEOUT;
 
-type RequestBody = StreamBody<BoxStream<'static, Result<Frame<Bytes>, Infallible>>>;
+type RequestBody = StreamBody<BoxStream<'static, Result<Frame<Bytes>, !>>>;
 
 /// A connection, and the metadata of its calls.
 #[derive(Clone)]

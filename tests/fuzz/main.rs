@@ -144,7 +144,7 @@ fn words() -> Vec<Vec<u8>> {
     let text = include_str!("words.dict");
     let words: Vec<Vec<u8>> = text
         .lines()
-        .filter_map(|line| line.strip_prefix('"')?.strip_suffix('"'))
+        .filter_map(|line| line.strip_circumfix('"', '"'))
         .map(|word| {
             let mut bytes = Vec::new();
             let mut rest = word.as_bytes();

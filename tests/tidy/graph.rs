@@ -373,8 +373,8 @@ fn reach<'a>(arrows: &'a Arrows, from: &str) -> BTreeSet<&'a str> {
 
 /// The module that a file is.
 fn module_of(folder: &str, path: &str) -> Names {
-    let below = path.strip_prefix(folder).unwrap_or(path);
-    let below = below.strip_suffix(".rs").unwrap_or(below);
+    let below = path.trim_prefix(folder);
+    let below = below.trim_suffix(".rs");
     let names = below.split('/').map(str::to_owned);
     names
         .filter(|name| name != "mod" && name != "lib")
@@ -409,7 +409,7 @@ fn split_uses(text: &str) -> (Vec<(bool, String)>, String) {
 fn expand(tree: &str) -> Vec<(Names, String)> {
     let tree = tree.trim().trim_end_matches(';').trim();
     if let Some((before, inside)) = tree.split_once('{') {
-        let inside = inside.strip_suffix('}').unwrap_or(inside);
+        let inside = inside.trim_suffix('}');
         let prefix = names_of(before);
         let mut found = Vec::new();
         for part in parts(inside) {

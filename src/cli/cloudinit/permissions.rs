@@ -14,7 +14,7 @@ pub(crate) fn parse_octal(text: &str) -> Option<u32> {
     const REGULAR: u32 = 0o100_000;
 
     let text = text.trim().to_ascii_lowercase().replace('_', "");
-    let digits = text.strip_prefix("0o").unwrap_or(&text);
+    let digits = text.trim_prefix("0o");
     let mode = u32::from_str_radix(digits, 8).ok()? & !REGULAR;
     (mode <= MODE_MAX).then_some(mode)
 }

@@ -83,7 +83,7 @@ fn mutate(line: &str) -> BTreeSet<String> {
     let (indent, rest) = line.split_at(line.len() - line.trim_start().len());
     let mut all = BTreeSet::from([
         format!("  {line}"),
-        line.strip_prefix("  ").unwrap_or(line).to_owned(),
+        line.trim_prefix("  ").to_owned(),
         if rest.starts_with('[') {
             format!("[{rest}]")
         } else {

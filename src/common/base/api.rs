@@ -70,7 +70,7 @@ impl Api {
 /// Returns whether `key` is a clean path: no NUL, no empty, `.` or `..` segment, and at most `DEPTH_MAX` segments.
 /// The leading slash is optional.
 pub fn is_clean(key: &str) -> bool {
-    let mut names = key.strip_prefix('/').unwrap_or(key).split('/');
+    let mut names = key.trim_prefix('/').split('/');
     !key.contains('\0')
         && names.clone().count() <= DEPTH_MAX
         && names.all(|name| !matches!(name, "" | "." | ".."))

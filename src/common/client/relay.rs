@@ -1,8 +1,6 @@
 //! Passes a browser's requests on to the members, with the credentials of a client.
 //!
 //! The caller decides which requests may pass. No header of the browser reaches a member.
-
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -57,7 +55,7 @@ pub async fn relay_connection<E: ToString>(
                 Err(reason) => fail(403, &reason),
             };
             keep_private(reply.headers_mut());
-            Ok::<_, Infallible>(reply)
+            Ok::<_, !>(reply)
         }
     });
 

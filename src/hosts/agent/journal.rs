@@ -88,7 +88,7 @@ fn parse_message(entry: &str) -> Option<String> {
     }
 
     let bytes: Vec<u8> = serde_json::from_value(message).ok()?;
-    Some(String::from_utf8_lossy(&bytes).into_owned())
+    Some(String::from_utf8_lossy_owned(bytes))
 }
 
 /// Formats a heading for `unit`, followed by as many of the last lines of `text` as fit in `bytes_max`.

@@ -84,7 +84,7 @@ pub(crate) async fn read_output(command: &mut Command, limit: Duration) -> io::R
         let reason = String::from_utf8_lossy(&stderr);
         return Err(io::Error::other(format!("{status}: {}", reason.trim())));
     }
-    Ok(String::from_utf8_lossy(&stdout).into_owned())
+    Ok(String::from_utf8_lossy_owned(stdout))
 }
 
 async fn read_pipe(pipe: Option<impl AsyncRead + Unpin>, mut on_output: impl FnMut(&[u8])) {

@@ -125,7 +125,7 @@ fn parse_start(text: &str) -> Option<(Days, Time)> {
     // Reject text after the minutes, other than `:00`. Ignoring it, as locksmith does, would turn
     // `4:00pm` into 4 in the morning.
     let (hour, minute) = time.split_once(':')?;
-    let minute = minute.strip_suffix(":00").unwrap_or(minute);
+    let minute = minute.trim_suffix(":00");
     let time = Time::new(hour.parse().ok()?, minute.parse().ok()?, 0, 0).ok()?;
     Some((days, time))
 }

@@ -22,9 +22,7 @@ pub(crate) fn is_address(text: &str) -> bool {
 
 /// Returns whether a string is a host name, an IPv4 address, or an IPv6 address in brackets.
 pub(crate) fn is_host(text: &str) -> bool {
-    let inside = text
-        .strip_prefix('[')
-        .and_then(|rest| rest.strip_suffix(']'));
+    let inside = text.strip_circumfix('[', ']');
     match inside {
         Some(inside) => inside.parse::<Ipv6Addr>().is_ok(),
         None => is_name(text) && !text.contains('_') && !is_malformed(text),
@@ -49,7 +47,7 @@ pub(crate) fn is_ip(text: &str) -> bool {
 fn is_malformed(host: &str) -> bool {
     const LABEL_BYTES_MAX: usize = 63;
 
-    let labels = Vec::from_iter(host.strip_suffix('.').unwrap_or(host).split('.'));
+    let labels = Vec::from_iter(host.trim_suffix('.').split('.'));
     if labels
         .iter()
         .any(|label| label.is_empty() || label.len() > LABEL_BYTES_MAX)

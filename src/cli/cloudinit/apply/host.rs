@@ -215,7 +215,7 @@ impl<'o> Host<'o> {
         // `/etc/hostname` are often links.
         let target = root::resolve(&self.root, path).ok()?;
         let text = disk::read(&target, SYSTEM_FILE_BYTES_MAX).ok()?;
-        Some(String::from_utf8_lossy(&text).into_owned())
+        Some(String::from_utf8_lossy_owned(text))
     }
 
     /// Changes a text file of the host and keeps its mode. A missing file counts as empty.

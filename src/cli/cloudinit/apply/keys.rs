@@ -199,9 +199,7 @@ mod tests {
     use super::*;
 
     fn message<T>(result: io::Result<T>) -> String {
-        result
-            .err()
-            .map_or_else(String::new, |error| error.to_string())
+        result.err().map_or_default(|error| error.to_string())
     }
 
     #[test]

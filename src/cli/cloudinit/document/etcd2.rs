@@ -292,7 +292,7 @@ fn choose(urls: &str, port: &str) -> String {
 /// Converts a URL to `HOST:PORT`. An `https://` prefix is kept.
 fn to_address(url: &str) -> String {
     let url = url.trim().trim_end_matches('/');
-    let address = url.strip_prefix("http://").unwrap_or(url);
+    let address = url.trim_prefix("http://");
     String::from(address)
 }
 

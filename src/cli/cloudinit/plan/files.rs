@@ -54,7 +54,7 @@ fn notify_by_path(path: &str) -> Notify {
             continue;
         };
         let first = below.split('/').next().unwrap_or_default();
-        return Notify::UnitFile(String::from(first.strip_suffix(".d").unwrap_or(first)));
+        return Notify::UnitFile(String::from(first.trim_suffix(".d")));
     }
 
     if path.starts_with("/etc/systemd/network/") || path.starts_with("/run/systemd/network/") {

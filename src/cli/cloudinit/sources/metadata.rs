@@ -178,7 +178,7 @@ pub(crate) fn from_afterburn(text: &str) -> Addresses {
     let mut addresses = Addresses::default();
     for (name, value) in oxetcd_base::util::environment_file::assignments(text) {
         let attribute = name.splitn(3, '_').nth(2).unwrap_or_default();
-        let attribute = attribute.strip_suffix("_0").unwrap_or(attribute);
+        let attribute = attribute.trim_suffix("_0");
         for kind in Kind::ALL {
             if attributes(kind).contains(&attribute) {
                 offer(&mut addresses, kind, Some(&value));

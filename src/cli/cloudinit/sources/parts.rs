@@ -43,7 +43,7 @@ fn split_at_boundaries(text: &str) -> Vec<String> {
         .collect();
     let is_delimiter = |line: &str| {
         line.trim_end().strip_prefix("--").is_some_and(|rest| {
-            let last = rest.strip_suffix("--").unwrap_or(rest);
+            let last = rest.trim_suffix("--");
             boundaries.contains(rest) || boundaries.contains(last)
         })
     };

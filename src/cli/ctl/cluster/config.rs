@@ -118,11 +118,7 @@ async fn send(session: &Session, request: &Request, setting: Option<&str>) -> Re
             answer.member
         )));
     };
-    let value = |name: &str| {
-        settings
-            .get(name)
-            .map_or_else(String::new, Value::to_string)
-    };
+    let value = |name: &str| settings.get(name).map_or_default(Value::to_string);
     let text = match (session.output, setting) {
         (Output::Json, _) => format!("{}\n", text.trim_end()),
         (Output::Simple | Output::Extended, Some(name)) => format!("{}\n", value(name)),

@@ -36,8 +36,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     let (_, matches) = args::subcommand(matches)?;
     let url = args::text(matches, "url").unwrap_or_default();
     let (service, path) = parse_url(url)?;
-    let query =
-        args::read_number(matches, "size").map_or_else(String::new, |n| format!("?size={n}"));
+    let query = args::read_number(matches, "size").map_or_default(|n| format!("?size={n}"));
     session::runtime()?.block_on(async {
         let client = session::client(global, vec![service]).with_proxy(ProxyRule::Environment);
         let request = Request::page(&format!("{path}/new{query}"));
@@ -69,10 +68,7 @@ fn parse_url(url: &str) -> Result<(Address, String), Exit> {
     let address = Address::parse_with_port(&format!("{scheme}{authority}"), port)
         .map_err(|problem| Exit::usage(format!("--url: {url:?} {problem}")))?;
     let path = path.trim_end_matches('/');
-    let path = path
-        .strip_suffix("new")
-        .unwrap_or(path)
-        .trim_end_matches('/');
+    let path = path.trim_suffix("new").trim_end_matches('/');
     let slash = if path.is_empty() { "" } else { "/" };
     Ok((address, format!("{slash}{path}")))
 }

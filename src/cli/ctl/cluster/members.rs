@@ -98,11 +98,7 @@ async fn list_of_0_4(session: &Session) -> Result<Vec<Member>, Exit> {
         };
         Member {
             id: String::new(),
-            name: node
-                .key
-                .rsplit('/')
-                .next()
-                .map_or_else(String::new, String::from),
+            name: node.key.rsplit('/').next().map_or_default(String::from),
             client_urls: url("etcd"),
             peer_urls: url("raft"),
             is_leader: false,

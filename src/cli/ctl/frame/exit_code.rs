@@ -90,9 +90,7 @@ impl Exit {
 
     /// Fails if a check of the cluster did; the output has the reason.
     pub(crate) fn unless_healthy(is_healthy: bool) -> Result<(), Self> {
-        is_healthy
-            .then_some(())
-            .ok_or_else(|| Self::plain(UNHEALTHY, ""))
+        is_healthy.ok_or_else(|| Self::plain(UNHEALTHY, ""))
     }
 
     /// Creates the failure of a rollout that has not reached all hosts.
@@ -153,7 +151,7 @@ impl Exit {
 
     /// Returns the line without `Error:`, for use inside another message.
     pub(crate) fn reason(&self) -> &str {
-        self.message.strip_prefix(PREFIX).unwrap_or(&self.message)
+        self.message.trim_prefix(PREFIX)
     }
 
     /// Returns the message, followed by any verdict.
@@ -169,7 +167,7 @@ impl Exit {
     /// The error as a JSON object, on one line.
     pub(crate) fn to_json(&self) -> String {
         let text = self.to_text();
-        let message = text.strip_prefix(PREFIX).unwrap_or(&text);
+        let message = text.trim_prefix(PREFIX);
         let mut object = json!({ "exitCode": self.code, "message": message });
         if let Some(error) = &self.api {
             object["errorCode"] = json!(error.error_code);

@@ -10,7 +10,7 @@ use oxetcd_base::util::duration::{self, Unit};
 ///
 /// It is not such a number, or larger than 64 bits.
 pub(crate) fn parse(text: &str) -> Result<u64, String> {
-    let digits = text.strip_prefix('+').unwrap_or(text);
+    let digits = text.trim_prefix('+');
     let (digits, base, name) = match digits.as_bytes() {
         [b'0', b'x' | b'X', ..] => (&digits[2..], 16, "hexadecimal"),
         [b'0', _, ..] => (&digits[1..], 8, "octal (a leading 0 means octal)"),

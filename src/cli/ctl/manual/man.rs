@@ -215,7 +215,7 @@ fn write_after_help(page: &mut Roff, text: &str) {
 fn write_lines(page: &mut Roff, text: &str) {
     page.control("nf", []);
     for line in text.lines() {
-        page.text([roman(line.strip_prefix("  ").unwrap_or(line))]);
+        page.text([roman(line.trim_prefix("  "))]);
     }
     page.control("fi", []);
 }

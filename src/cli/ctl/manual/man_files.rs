@@ -199,7 +199,7 @@ fn write_option(page: &mut Roff, option: &OptionSpec, key: &FileKey) {
     let variable = option.variables.first().copied().unwrap_or_default();
     let default = option
         .default
-        .map_or_else(String::new, |default| format!(" Default: {default}."));
+        .map_or_default(|default| format!(" Default: {default}."));
     page.text([roman(format!(
         "{}{default} Flag {}, variable {variable}.",
         option.help,

@@ -97,8 +97,6 @@ fn write_paths(out: &Path, paths: &[Rendered]) -> Result<Vec<String>, Exit> {
     let root = keys_render::create_root(out)?;
     let written = CheckoutHook::write(&root, paths).map_err(Exit::from_local)?;
 
-    let names = written
-        .iter()
-        .map(|path| out.join(path.strip_prefix(&root).unwrap_or(path)));
+    let names = written.iter().map(|path| out.join(path.trim_prefix(&root)));
     Ok(names.map(|path| path.display().to_string()).collect())
 }

@@ -216,9 +216,7 @@ fn name_missing_voters(members: &[Member<'_>]) -> String {
     let applied = |metrics: &Metrics| metrics.number_or_0("etcd_server_proposals_applied_total");
     let all = members.iter().map(|(_, report)| &report.metrics);
     let newest = all.max_by(|one, other| applied(one).total_cmp(&applied(other)));
-    newest.map_or_else(String::new, |metrics| {
-        metrics.label("oxetcd_missing_voters", "names")
-    })
+    newest.map_or_default(|metrics| metrics.label("oxetcd_missing_voters", "names"))
 }
 
 fn missing_voters(members: &[Member<'_>]) -> Option<Finding> {

@@ -53,7 +53,7 @@ impl Metrics {
     /// The label of a metric that has one value.
     pub fn label(&self, name: &str, label: &str) -> String {
         let value = self.all(name).next();
-        value.map_or_else(String::new, |value| value.label(label).to_owned())
+        value.map_or_default(|value| value.label(label).to_owned())
     }
 
     /// All values of a metric.

@@ -95,7 +95,7 @@ pub const fn member_list_path() -> &'static str {
 
 /// Returns the one part of the path between `before` and `after`.
 pub fn part<'a>(path: &'a str, before: &str, after: &str) -> Option<&'a str> {
-    let part = path.strip_prefix(before)?.strip_suffix(after)?;
+    let part = path.strip_circumfix(before, after)?;
     (!part.is_empty() && !part.contains('/')).then_some(part)
 }
 

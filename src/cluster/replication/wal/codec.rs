@@ -35,11 +35,7 @@ impl<'a> Fields<'a> {
     }
 
     pub(super) fn flag(&mut self) -> Option<bool> {
-        match self.u8()? {
-            0 => Some(false),
-            1 => Some(true),
-            _ => None,
-        }
+        bool::try_from(self.u8()?).ok()
     }
 
     pub(super) fn hard_state(&mut self) -> Option<HardState> {

@@ -60,7 +60,7 @@ pub enum StorageError {
     },
     /// Another process uses it.
     #[error("{directory} is in use by another etcd{}: stop that process, or set another --data-dir",
-         .pid.map_or_else(String::new, |pid| format!(" (pid {pid})")))]
+         .pid.map_or_default(|pid| format!(" (pid {pid})")))]
     InUse {
         /// The data directory.
         directory: String,

@@ -40,9 +40,9 @@ pub(super) fn parse(path: &str) -> Option<Route<'_>> {
         "/robots.txt" => return Some(Route::Robots),
         _ => {}
     }
-    let path = path.strip_prefix(KEYS).unwrap_or(path).strip_prefix('/')?;
+    let path = path.trim_prefix(KEYS).strip_prefix('/')?;
     let (token, key) = path.split_once('/').unwrap_or((path, ""));
-    let key = key.strip_suffix('/').unwrap_or(key);
+    let key = key.trim_suffix('/');
     let is_valid = key == "_config/size" || !key.contains('/');
     let key = Some(key).filter(|key| !key.is_empty());
     (is_token(token) && is_valid).then_some(Route::Token { token, key })

@@ -195,10 +195,7 @@ impl Method {
     /// Returns the method at a path of the gateway.
     pub(crate) fn from_gateway_path(path: &str) -> Option<Self> {
         let rest = path.strip_prefix("/v3")?;
-        let binding = rest
-            .strip_prefix("beta")
-            .unwrap_or(rest)
-            .strip_prefix('/')?;
+        let binding = rest.trim_prefix("beta").strip_prefix('/')?;
         Self::all().find(|method| method.bindings.contains(&binding))
     }
 

@@ -239,7 +239,7 @@ fn auth(path: &str) -> Option<AuthRoute<'_>> {
         Some(("roles", name)) => return Some(AuthRoute::Role(name)),
         Some(_) | None => {}
     }
-    match path.strip_suffix('/').unwrap_or(path) {
+    match path.trim_suffix('/') {
         "enable" => Some(AuthRoute::Enable),
         "users" => Some(AuthRoute::Users),
         "roles" => Some(AuthRoute::Roles),
@@ -448,7 +448,7 @@ fn is_clean(path: &str) -> bool {
     let Some(rest) = path.strip_prefix('/') else {
         return false;
     };
-    rest.is_empty() || count_names(rest.strip_suffix('/').unwrap_or(rest)).is_some()
+    rest.is_empty() || count_names(rest.trim_suffix('/')).is_some()
 }
 
 #[cfg(test)]

@@ -1,5 +1,3 @@
-use std::convert::Infallible;
-
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpListener;
@@ -47,7 +45,7 @@ async fn serve_list(cluster: u64, size: u64, leader: Option<u64>) -> Address {
             let shown = shown.clone();
             let service = service_fn(move |_| {
                 let page = member_list_page(&shown);
-                async move { Ok::<_, Infallible>(page) }
+                async move { Ok::<_, !>(page) }
             });
             let serving = hyper::server::conn::http1::Builder::new()
                 .serve_connection(TokioIo::new(stream), service);

@@ -66,7 +66,7 @@ impl Tls {
                     Some(path) if sandbox::is_service() => sandbox::explain_hidden(path),
                     _ => None,
                 };
-                let hint = hint.map_or_else(String::new, |hint| format!(" ({hint})"));
+                let hint = hint.map_or_default(|hint| format!(" ({hint})"));
                 Failure::Options(format!("TLS {what}: {error}{hint}"))
             }
         };

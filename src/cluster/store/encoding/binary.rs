@@ -100,11 +100,7 @@ impl<'a> Reader<'a> {
 
     /// Reads one byte as a boolean. Fails unless the byte is 0 or 1.
     pub fn flag(&mut self) -> Result<bool, Malformed> {
-        match self.byte()? {
-            0 => Ok(false),
-            1 => Ok(true),
-            _ => Err(Malformed("a flag is neither 0 nor 1")),
-        }
+        bool::try_from(self.byte()?).map_err(|_| Malformed("a flag is neither 0 nor 1"))
     }
 
     pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {

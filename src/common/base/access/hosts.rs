@@ -512,5 +512,5 @@ pub fn check_name(name: &str) -> Result<(), HostRefusal> {
         && name
             .chars()
             .all(|c| c.is_ascii_alphanumeric() || "-_.@".contains(c));
-    is_valid.then_some(()).ok_or(HostRefusal::InvalidName)
+    is_valid.ok_or(HostRefusal::InvalidName)
 }

@@ -378,9 +378,7 @@ pub fn check_plain_name(name: &str, forbidden: &[char]) -> Result<(), Refusal> {
         && name.len() <= PLAIN_NAME_BYTES_MAX
         && !matches!(name, "." | "..")
         && !name.contains(|c: char| forbidden.contains(&c) || c.is_control());
-    is_valid
-        .then_some(())
-        .ok_or_else(|| Refusal::InvalidName(name.chars().take(PLAIN_NAME_BYTES_MAX).collect()))
+    is_valid.ok_or_else(|| Refusal::InvalidName(name.chars().take(PLAIN_NAME_BYTES_MAX).collect()))
 }
 
 fn check_permissions(permissions: &Permissions) -> Result<(), Refusal> {
@@ -398,5 +396,5 @@ fn check_permissions(permissions: &Permissions) -> Result<(), Refusal> {
 }
 
 fn check_count(count: usize) -> Result<(), Refusal> {
-    (count <= COUNT_MAX).then_some(()).ok_or(Refusal::TooMany)
+    (count <= COUNT_MAX).ok_or(Refusal::TooMany)
 }

@@ -170,7 +170,7 @@ impl fmt::Display for Address {
 /// The text after the scheme, and whether the scheme is `https`.
 fn strip_scheme(text: &str) -> Result<(&str, bool), InvalidAddress> {
     let text = text.trim();
-    let text = text.strip_suffix('/').unwrap_or(text);
+    let text = text.trim_suffix('/');
     let Some((scheme, rest)) = text.split_once("://") else {
         return Ok((text, false));
     };
@@ -247,7 +247,7 @@ fn parse_host(text: &str) -> Result<String, InvalidAddress> {
     if text.parse::<Ipv4Addr>().is_ok() {
         return Ok(String::from(text));
     }
-    let name = text.strip_suffix('.').unwrap_or(text);
+    let name = text.trim_suffix('.');
     let is_label = |label: &str| {
         label
             .bytes()

@@ -77,7 +77,7 @@ impl Distribution {
 /// The first bucket whose upper bound is not below `nanos`.
 fn bucket(nanos: u64) -> usize {
     let steps = nanos.saturating_sub(1) / FIRST_NANOS;
-    let doublings = steps.checked_ilog2().map_or(0, |log| log as usize + 1);
+    let doublings = steps.bit_width() as usize;
     doublings.min(BUCKETS - 1)
 }
 

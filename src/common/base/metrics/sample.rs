@@ -214,11 +214,11 @@ fn encode_value(mut encoder: MetricEncoder<'_>, kind: Kind, value: Value) -> fmt
 /// The name without the endings that the encoder adds.
 fn base_name(metric: &Metric) -> &'static str {
     let name = match metric.kind {
-        Kind::Counter => metric.name.strip_suffix("_total").unwrap_or(metric.name),
+        Kind::Counter => metric.name.trim_suffix("_total"),
         Kind::Gauge | Kind::Histogram => metric.name,
     };
     let unit = metric.unit.suffix();
-    name.strip_suffix(unit).unwrap_or(name)
+    name.trim_suffix(unit)
 }
 
 fn to_unit(unit: Unit) -> Option<PrometheusUnit> {

@@ -5,6 +5,7 @@
 //! unknown fields.
 
 use std::fmt;
+use std::fmt::NumBuffer;
 use std::marker::PhantomData;
 use std::str::FromStr;
 
@@ -278,7 +279,7 @@ macro_rules! integers {
             fn write<S: Serializer>(&self, names: Names, serializer: S) -> Result<S::Ok, S::Error> {
                 match usize::try_from(*self).ok().and_then(|number| names.get(number)) {
                     Some(name) => serializer.serialize_str(name),
-                    None if Self::BITS == 64 => serializer.serialize_str(itoa::Buffer::new().format(*self)),
+                    None if Self::BITS == 64 => serializer.serialize_str(self.format_into(&mut NumBuffer::new())),
                     None => self.serialize(serializer),
                 }
             }

@@ -95,8 +95,8 @@ fn is_random_hex(run: &str) -> bool {
 fn is_random_base64(word: &str) -> bool {
     let letters: Vec<u8> = word.bytes().filter(u8::is_ascii_alphabetic).collect();
     let changes = letters
-        .windows(2)
-        .filter(|pair| pair[0].is_ascii_uppercase() != pair[1].is_ascii_uppercase());
+        .array_windows()
+        .filter(|[left, right]| left.is_ascii_uppercase() != right.is_ascii_uppercase());
     word.len() >= 40 && !word.starts_with('/') && changes.count() * 4 >= word.len()
 }
 

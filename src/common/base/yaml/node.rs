@@ -320,7 +320,7 @@ impl Node {
 /// The key in a text such as `name:n1`, which YAML reads as one text and not as a key and a value.
 pub fn key_without_space(text: &str) -> Option<&str> {
     let text = text.trim_start();
-    let text = text.strip_prefix("- ").unwrap_or(text).trim_start();
+    let text = text.trim_prefix("- ").trim_start();
     let (key, value) = text.split_once(':')?;
     let is_name = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-');
     let is_key = key.starts_with(|c: char| c.is_ascii_alphabetic()) && key.bytes().all(is_name);

@@ -44,7 +44,7 @@ pub fn parse_integer(text: &str, plain: bool) -> Option<i64> {
     let bare = text.replace('_', "");
     let (sign, digits) = match bare.strip_prefix('-') {
         Some(digits) => ("-", digits),
-        None => ("", bare.strip_prefix('+').unwrap_or(&bare)),
+        None => ("", bare.trim_prefix('+')),
     };
     let octal = digits.len() > 1 && digits.bytes().all(|digit| (b'0'..b'8').contains(&digit));
     let (digits, radix) = match digits.get(..2) {

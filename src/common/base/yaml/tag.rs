@@ -56,7 +56,7 @@ pub(super) fn resolve(text: String, plain: bool, tag: Option<&str>) -> Result<Va
 
 /// The name of a tag of YAML's core types, in its short or its long form.
 fn core_name(tag: &str) -> Option<&str> {
-    let long = || tag.strip_prefix("!<tag:yaml.org,2002:")?.strip_suffix('>');
+    let long = || tag.strip_circumfix("!<tag:yaml.org,2002:", '>');
     match tag {
         "!" => Some("str"),
         _ => tag.strip_prefix("!!").or_else(long),

@@ -287,7 +287,7 @@ fn is_timestamp(text: &str) -> bool {
 }
 
 fn resolve_number(text: &str, line: usize) -> Option<Typed> {
-    let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
+    let unsigned = text.trim_prefix(['-', '+']);
     let sign: i8 = if text.starts_with('-') { -1 } else { 1 };
     if matches!(unsigned, ".inf" | ".Inf" | ".INF") {
         return Some(Typed::Float(f64::from(sign) * f64::INFINITY));

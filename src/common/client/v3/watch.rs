@@ -5,8 +5,6 @@
 //! that is silent or cut off, a store that was replaced, and rights that were lost.
 //!
 //! It sends no progress requests: etcd before 3.5.13 answers them ahead of events that are still due.
-
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -166,7 +164,7 @@ impl Follow {
     }
 
     /// Delivers the events of one member until it fails.
-    async fn watch_at(&mut self, member: &Address) -> Result<Infallible, Failed> {
+    async fn watch_at(&mut self, member: &Address) -> Result<!, Failed> {
         let (responder, header) = self.prepare(member).await?;
         self.seen = Some((header.cluster_id, header.revision));
         if self.request.start_revision == 0 {

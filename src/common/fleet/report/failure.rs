@@ -87,7 +87,7 @@ impl ListedFailure {
     pub fn summarize(&self) -> String {
         let time = format_time(self.time);
         let step = format!("{}: ", self.step);
-        let result = self.reason.strip_prefix(&step).unwrap_or(&self.reason);
+        let result = self.reason.trim_prefix(&step);
         format!("at {time}, in the step {step}{result}")
     }
 }

@@ -195,7 +195,7 @@ fn check_name(what: &'static str, name: &str, bytes_max: usize) -> Result<(), Re
 
 fn check_reason(reason: &str) -> Result<(), Refusal> {
     let is_valid = reason.chars().nth(REASON_MAX).is_none();
-    is_valid.then_some(()).ok_or(Refusal::LongReason)
+    is_valid.ok_or(Refusal::LongReason)
 }
 
 pub fn check_services(names: &[String]) -> Result<(), Refusal> {

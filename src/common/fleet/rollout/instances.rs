@@ -94,7 +94,7 @@ pub fn names_host(segment: &str, host: &str) -> bool {
 pub fn name_service(key: &str, host: &str) -> String {
     let name =
         ServicePattern::of(key, host).map_or_else(|| format!("/{key}"), |service| service.name());
-    name.strip_prefix("/services/").unwrap_or(&name).to_owned()
+    name.trim_prefix("/services/").to_owned()
 }
 
 /// Returns whether `other_key` belongs to the same service as `key`, which `host` announces.
@@ -106,7 +106,7 @@ pub fn is_same_service(key: &str, host: &str, other_key: &str) -> bool {
 /// It does if it names the systemd `unit`, or if `key` is at or below `/services/<name>`.
 pub fn matches_service_name(name: &str, key: &str, unit: Option<&str>) -> bool {
     fn without_suffix(name: &str) -> &str {
-        name.strip_suffix(".service").unwrap_or(name)
+        name.trim_suffix(".service")
     }
     let name = without_suffix(name);
 
@@ -122,7 +122,7 @@ pub fn to_service_keys(keys: &[&[String]]) -> Vec<String> {
     let is_valid = |key: &&String| key.len() <= 255 && !key.contains(char::is_control);
     let valid = keys.iter().copied().flatten().filter(is_valid);
     let mut keys = Vec::from_iter(valid.map(|key| {
-        let segments = key.strip_prefix("v3:").unwrap_or(key).split('/');
+        let segments = key.trim_prefix("v3:").split('/');
         Vec::from_iter(segments.filter(|one| !one.is_empty())).join("/")
     }));
 

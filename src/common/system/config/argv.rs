@@ -22,7 +22,7 @@ pub struct InvalidSwitch {
 /// The name of a flag without its dashes, and the value after `=`; none for an argument that is not a flag.
 pub fn split_flag(argument: &str) -> Option<(&str, Option<&str>)> {
     let name = argument.strip_prefix('-')?;
-    let name = name.strip_prefix('-').unwrap_or(name);
+    let name = name.trim_prefix('-');
     if name.is_empty() {
         return None;
     }

@@ -51,9 +51,7 @@ fn read_role(role: &Entry<'_>, report: &mut Report) -> Permissions {
         }
         for pattern in entry.texts(entry.written, report) {
             let text = pattern.value;
-            if text.len() > PATTERN_BYTES_MAX
-                || text.strip_suffix('*').unwrap_or(&text).contains('*')
-            {
+            if text.len() > PATTERN_BYTES_MAX || text.trim_suffix('*').contains('*') {
                 let expected = format!("at most {PATTERN_BYTES_MAX} bytes, with * only at the end");
                 report.error(
                     pattern.position,

@@ -330,7 +330,7 @@ pub fn remove_abandoned(directory: &Path) {
 }
 
 fn directory_of(file: &Path) -> &Path {
-    let parent = file.parent().filter(|path| !path.as_os_str().is_empty());
+    let parent = file.parent().filter(|path| !path.is_empty());
     parent.unwrap_or(Path::new("."))
 }
 

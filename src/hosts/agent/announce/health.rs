@@ -146,7 +146,7 @@ mod tests {
         let mut seen = String::new();
         for result in results.chars() {
             let fault = HealthFault::Unknown(result.to_string());
-            hysteresis.record((result == '+').then_some(()).ok_or(fault.into()));
+            hysteresis.record((result == '+').ok_or(fault.into()));
             seen.push_str(&match hysteresis.health() {
                 CheckedHealth::Unknown => "?".to_owned(),
                 CheckedHealth::Passing => "+".to_owned(),

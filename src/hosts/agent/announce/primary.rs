@@ -1,8 +1,6 @@
 //! Checks whether the announced instance is its service's primary, and reports the result.
 //!
 //! This runs beside the health check, so neither delays the other. The result never affects the key.
-
-use std::convert::Infallible;
 use std::env;
 use std::time::Duration;
 
@@ -50,7 +48,7 @@ impl<'a> PrimaryCheck<'a> {
     }
 
     /// Repeats the check, and publishes each result. Logs only a change of the role.
-    pub(super) async fn monitor(&self, status: &AnnouncerStatus<'_>) -> Infallible {
+    pub(super) async fn monitor(&self, status: &AnnouncerStatus<'_>) -> ! {
         let mut tracker = HealthTracker::default();
         let mut last = None;
 

@@ -339,9 +339,7 @@ impl Exchange<'_> {
 fn to_authority(address: &Address) -> String {
     let default_port = if address.tls { HTTPS_PORT } else { HTTP_PORT };
     let text = address.without_zone().to_string();
-    text.strip_suffix(&format!(":{default_port}"))
-        .unwrap_or(&text)
-        .to_owned()
+    text.trim_suffix(&format!(":{default_port}")).to_owned()
 }
 
 /// Removes the query of a redirect's target, which may have a token.

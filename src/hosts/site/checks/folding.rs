@@ -87,7 +87,7 @@ fn is_continued(last: &str, first: &str) -> bool {
     }
 
     // An escaped semicolon, as that of `find -exec`, is only an argument.
-    let last = last.strip_suffix("\\;").unwrap_or(last);
+    let last = last.trim_suffix("\\;");
     let first = first.trim_start_matches(QUOTES);
 
     let is_url = first.contains("://") && !first.contains('=');

@@ -115,7 +115,7 @@ fn find_shell_variable<'f>(field: &'f Field, vars: &SiteVars) -> Option<&'f str>
     let names = Vec::from_iter(
         text.split('$')
             .skip(1)
-            .map(|rest| split_name(rest.strip_prefix('{').unwrap_or(rest)).0),
+            .map(|rest| split_name(rest.trim_prefix('{')).0),
     );
     names.iter().copied().find(|name| {
         let may_be_inherited = !name.contains(char::is_lowercase) || name.ends_with("_proxy");

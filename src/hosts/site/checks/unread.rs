@@ -156,7 +156,7 @@ fn check_unit(
 
 /// Returns whether a setting of the service, or one of its other units, may start `unit`.
 fn may_start(service: &Service<'_>, unit: &str) -> bool {
-    let stem = unit.strip_suffix(".service").unwrap_or(unit);
+    let stem = unit.trim_suffix(".service");
     let is_named = service.fields.iter().any(|field| {
         if field.kind == Kind::Unit {
             return field.is_template || field.text == stem;

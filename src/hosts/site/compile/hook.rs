@@ -144,7 +144,7 @@ fn add_units(hook: &mut Value, resolved: &Resolved<'_>, values: &Values<'_>) {
     if !others.is_empty() {
         hook["site"]["more-units"] = json!(others);
     }
-    hook["services"] = json!([main.strip_suffix(".service").unwrap_or(main)]);
+    hook["services"] = json!([main.trim_suffix(".service")]);
 
     let reloads = values.get("reload").is_some();
     let verb = if reloads {

@@ -83,8 +83,7 @@ fn to_wait_graph<'s>(services: &'s Services<'_>) -> OrderGraph<'s> {
 /// Describes why each service of `chain` waits for the next one.
 fn describe_waits(chain: &[&str], services: &Services<'_>) -> String {
     let mut text = String::new();
-    for pair in chain.windows(2) {
-        let (later, earlier) = (pair[0], pair[1]);
+    for &[later, earlier] in chain.array_windows() {
         if !services[later].service.after.contains_key(earlier) {
             text += &format!(", which waits for its backend {earlier}");
         } else if later != earlier {

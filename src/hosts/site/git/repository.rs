@@ -107,7 +107,7 @@ impl Repository {
     /// Fails unless git runs, and takes this working tree for the one of its repository.
     pub(super) fn check_root(&self) -> Result<(), GitError> {
         let printed = self.run(["rev-parse", "--show-toplevel"])?;
-        let root = to_path(printed.strip_suffix(b"\n").unwrap_or(&printed));
+        let root = to_path(printed.trim_suffix(b"\n"));
         if root.canonicalize().is_ok_and(|root| root == self.root) {
             return Ok(());
         }

@@ -84,7 +84,7 @@ fn count_indent(line: &str) -> usize {
 fn unquote(value: &str) -> &str {
     let content = ['"', '\'']
         .into_iter()
-        .find_map(|quote| value.strip_prefix(quote)?.strip_suffix(quote));
+        .find_map(|quote| value.strip_circumfix(quote, quote));
     content
         .filter(|content| !content.ends_with('\\'))
         .unwrap_or(value)

@@ -110,7 +110,7 @@ pub(super) fn parse(text: &str, directory: Option<&Path>) -> Result<KeysFile, Ke
 /// Rejects NUL characters, and paths such as `/a//b`, `/a/./b` or `/a/../b`. Hooks and the v2 API
 /// would read those as a different key.
 pub(super) fn is_valid_key(key: &str) -> bool {
-    let mut names = key.strip_prefix('/').unwrap_or(key).split('/');
+    let mut names = key.trim_prefix('/').split('/');
     !key.contains('\0') && names.all(|name| !matches!(name, "" | "." | ".."))
 }
 

@@ -280,10 +280,8 @@ impl<'s> Service<'s> {
             .paths
             .iter()
             .filter(|(_, path)| matches!(path.content, Content::File { .. }));
-        let units = files.filter_map(|(dest, _)| {
-            dest.strip_prefix("/etc/systemd/system/")?
-                .strip_suffix(".service")
-        });
+        let units =
+            files.filter_map(|(dest, _)| dest.strip_circumfix("/etc/systemd/system/", ".service"));
 
         let written = &field.text;
         if let Some(meant) = nearest(written, units) {

@@ -118,7 +118,7 @@ fn read_files<'s>(sources: &'s Sources, directory: &str, findings: &mut Findings
             continue;
         }
 
-        let dest = format!("/{}", name.strip_suffix(".j2").unwrap_or(name));
+        let dest = format!("/{}", name.trim_suffix(".j2"));
         if !is_path(&dest) {
             findings.error(&file, 1, "a file's name cannot be empty, or have a variable or a control character; rename the file");
         } else if name.split('/').any(|part| part.trim() != part) {

@@ -56,11 +56,11 @@ fn call_on_text(call: &mut Call, text: &str) -> Result<Value, Error> {
         }
         "removeprefix" => {
             let [prefix] = call.bind(["prefix"])?;
-            Ok(text.strip_prefix(prefix.text()?).unwrap_or(text).into())
+            Ok(text.trim_prefix(prefix.text()?).into())
         }
         "removesuffix" => {
             let [suffix] = call.bind(["suffix"])?;
-            Ok(text.strip_suffix(suffix.text()?).unwrap_or(text).into())
+            Ok(text.trim_suffix(suffix.text()?).into())
         }
         "index" => {
             let [part] = call.bind(["sub"])?;

@@ -186,8 +186,8 @@ pub(super) fn sort_pairs(pairs: &mut [(Value, Value)], is_reversed: bool) -> Res
     let direct = |order: Ordering| if is_reversed { order.reverse() } else { order };
     pairs.sort_by(|(left, _), (right, _)| direct(left.cmp(right)));
 
-    for neighbors in pairs.windows(2) {
-        if direct(compare(&neighbors[0].0, &neighbors[1].0)?).is_gt() {
+    for [(left, _), (right, _)] in pairs.array_windows() {
+        if direct(compare(left, right)?).is_gt() {
             return Err(invalid(
                 "sorting values of different types is not supported",
             ));

@@ -251,8 +251,8 @@ impl<'s> Writer<'s> {
 
         let words = std::mem::take(&mut self.words);
         let set_filter = words
-            .windows(2)
-            .find(|pair| SET_FILTERS.contains(&pair[0]) && pair[1] == "(");
+            .array_windows()
+            .find(|[name, next]| SET_FILTERS.contains(name) && *next == "(");
         let ignores_order = matches!(words.first(), Some(&("if" | "elif")))
             || words.iter().any(|word| ORDERLESS.contains(word));
         if let Some([name, _]) = set_filter
@@ -272,12 +272,11 @@ impl<'s> Writer<'s> {
 /// `data` must be a subslice of `body`, the template's source.
 fn find_lost_space<'s>(body: &'s str, data: &str, syntax: &SyntaxConfig) -> Option<&'s str> {
     let (open, close) = syntax.block_delimiters();
-    let start = data.as_ptr().addr().checked_sub(body.as_ptr().addr())?;
+    let start = body.substr_range(data)?.start;
     let (before, after) = body.split_at_checked(start)?;
 
     let tag = before
-        .strip_suffix('\n')
-        .unwrap_or(before)
+        .trim_suffix('\n')
         .strip_suffix(close)?
         .rsplit(open)
         .next()?;

@@ -185,7 +185,7 @@ fn may_be_static(source: &str) -> bool {
 /// rather than a template, even if nobody has marked its key as secret.
 fn remove_names(detail: &str) -> &str {
     if let Some(name) = detail.strip_prefix("unknown statement ") {
-        let is_keyword = KEYWORDS.contains(&name.strip_prefix("end").unwrap_or(name));
+        let is_keyword = KEYWORDS.contains(&name.trim_prefix("end"));
         return if is_keyword {
             detail
         } else {

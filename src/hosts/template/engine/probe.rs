@@ -356,8 +356,8 @@ pub(super) fn is_function(value: &Value) -> bool {
 
 /// Returns the name of a filter or a test without a prefix such as `ansible.builtin.`.
 pub(super) fn to_short_name(name: &str) -> &str {
-    let name = name.strip_prefix(CHECKED).unwrap_or(name);
-    name.strip_prefix("ansible.builtin.").unwrap_or(name)
+    let name = name.trim_prefix(CHECKED);
+    name.trim_prefix("ansible.builtin.")
 }
 
 /// Adds `name` to an "unknown filter" or "unknown test" error that has no details yet.

@@ -112,7 +112,7 @@ fn parse_call(tokens: &[&str]) -> Option<Target> {
 }
 
 fn unquote(token: &str) -> Option<&str> {
-    token.strip_prefix(['\'', '"'])?.strip_suffix(['\'', '"'])
+    token.strip_circumfix(['\'', '"'], ['\'', '"'])
 }
 
 #[cfg(test)]

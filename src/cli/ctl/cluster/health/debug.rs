@@ -154,7 +154,7 @@ fn redact_url(rest: &str, is_end: impl Fn(char) -> bool) -> String {
     match rest.split_once('#') {
         Some((before, fragment)) => {
             let end = fragment.chars().next_back().filter(|c| is_end(*c));
-            let end = end.map_or(String::new(), String::from);
+            let end = end.map_or_default(String::from);
             format!("{before}#REDACTED{end}")
         }
         None => rest,

@@ -191,7 +191,7 @@ impl Authority {
         let verifier = Connector::open(Trust::Only(certificate.to_owned()), None);
         let is_trusted =
             verifier.is_ok_and(|verifier| verifier.is_trusted(host, &[signed.der().clone()]));
-        is_trusted.then_some(()).ok_or_else(other)
+        is_trusted.ok_or_else(other)
     }
 
     /// Returns the names of the directories that have a certificate, sorted.

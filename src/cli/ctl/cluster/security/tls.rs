@@ -278,7 +278,7 @@ fn print(global: &GlobalOptions, files: &Files, has_dates: bool) -> Result<(), E
     for (path, outcome) in files {
         let is_dated = has_dates && *outcome == Outcome::Renewed;
         let date = is_dated.then(|| certificates::read_expiry(path)).flatten();
-        let until = date.map_or_else(String::new, |date| format!(" until {date}"));
+        let until = date.map_or_default(|date| format!(" until {date}"));
         lines.push(format!("{} {}{until}\n", describe(outcome), path.display()));
         let mut one = json!({ "path": path, "outcome": describe(outcome) });
         if let (Some(date), Some(fields)) = (date, one.as_object_mut()) {

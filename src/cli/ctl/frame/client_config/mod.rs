@@ -233,7 +233,7 @@ impl ClientConfig {
             ));
         }
         let resolve = |file: Option<PathBuf>| {
-            let file = file.filter(|file| !file.as_os_str().is_empty())?;
+            let file = file.filter(|file| !file.is_empty())?;
             Some(path.parent()?.join(file))
         };
         let password_file = resolve(document.password_file);
@@ -442,7 +442,7 @@ pub(crate) fn normalize_endpoint(url: &str) -> String {
     // `unix:4001` is a host and a port.
     if let Some((scheme @ ("unix" | "unixs"), path)) = url.split_once(':')
         && path.parse::<u16>().is_err()
-        && let Ok(path) = std::path::absolute(path.strip_prefix("//").unwrap_or(path))
+        && let Ok(path) = std::path::absolute(path.trim_prefix("//"))
     {
         return format!("{scheme}://{}", path.display());
     }
@@ -491,7 +491,7 @@ fn identity(cert: Option<PathBuf>, key: Option<PathBuf>) -> Option<Option<TlsFil
 /// Returns the path in a flag or its variable. An empty variable counts as unset.
 fn path(matches: &ArgMatches, name: &str) -> Result<Option<PathBuf>, Exit> {
     let path = matches.get_one::<PathBuf>(name);
-    let path = path.filter(|path| !path.as_os_str().is_empty());
+    let path = path.filter(|path| !path.is_empty());
     if path.is_none() && matches.value_source(name) == Some(ValueSource::CommandLine) {
         return Err(Exit::usage(format!(
             "{}: the path is empty",

@@ -161,7 +161,7 @@ fn write_details(
 fn format_json(answer: &Answer) -> String {
     let body = String::from_utf8_lossy(&answer.body);
     let body = body.trim_end();
-    let object = body.strip_suffix('}').unwrap_or(body);
+    let object = body.trim_suffix('}');
     format!(
         "{object},\"etcdIndex\":{},\"raftIndex\":{},\"raftTerm\":{}}}\n",
         answer.index.unwrap_or_default(),

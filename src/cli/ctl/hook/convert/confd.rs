@@ -260,9 +260,7 @@ fn choose_templates(directory: &Path, matches: &ArgMatches) -> PathBuf {
 }
 
 pub(super) fn to_parent(path: &Path) -> PathBuf {
-    let parent = path
-        .parent()
-        .filter(|parent| !parent.as_os_str().is_empty());
+    let parent = path.parent().filter(|parent| !parent.is_empty());
     parent.unwrap_or(Path::new(".")).to_owned()
 }
 

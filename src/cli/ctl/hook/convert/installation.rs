@@ -169,7 +169,7 @@ fn convert_resources(
 /// Derives the name of a hook from the path of its resource in `conf.d`, and adds it to the names that are `taken`.
 fn choose_name(resource: &str, taken: &mut BTreeSet<String>) -> String {
     let is_forbidden = |letter: char| !letter.is_ascii_alphanumeric() && !"_.".contains(letter);
-    let stem = resource.strip_suffix("toml").unwrap_or(resource);
+    let stem = resource.trim_suffix("toml");
     let stem = stem.replace(is_forbidden, "-");
     let stem = match stem.trim_matches(['-', '_', '.']) {
         "" => "resource",

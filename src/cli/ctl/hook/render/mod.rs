@@ -149,7 +149,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     }
 
     for path in results.iter_mut().flat_map(|result| &mut result.files) {
-        *path = out.join(path.strip_prefix(&renderer.root).unwrap_or(path));
+        *path = out.join(path.trim_prefix(&renderer.root));
     }
     report(global, &results)
 }

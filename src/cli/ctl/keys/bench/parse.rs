@@ -117,7 +117,7 @@ pub(super) fn chunked(input: &[u8], body: &mut Vec<u8>) -> Result<Option<usize>,
 pub(super) fn number_after(text: &[u8], name: &[u8]) -> Option<u64> {
     let at = find(text, name)? + name.len();
     let rest = text.get(at..)?.strip_prefix(b"\":")?;
-    let rest = rest.strip_prefix(b"\"").unwrap_or(rest);
+    let rest = rest.trim_prefix(b"\"");
     decimal(rest)
 }
 

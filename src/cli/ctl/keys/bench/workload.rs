@@ -1,5 +1,7 @@
 //! The bytes of the requests.
 
+use std::fmt::NumBuffer;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
@@ -64,7 +66,7 @@ impl Requests {
         self.begin("PUT", member, key, "");
         self.append([
             "Content-Type: application/x-www-form-urlencoded\r\nContent-Length: ",
-            itoa::Buffer::new().format(self.value.len() + "value=".len()),
+            (self.value.len() + "value=".len()).format_into(&mut NumBuffer::new()),
             "\r\n\r\nvalue=",
         ]);
         self.buffer.extend_from_slice(&self.value);
@@ -96,8 +98,8 @@ impl Requests {
 
     /// Begin a request with its first line and its host. The name of a key has at least eight digits.
     fn begin(&mut self, method: &str, member: &str, key: u64, query: &str) {
-        let mut digits = itoa::Buffer::new();
-        let digits = digits.format(key);
+        let mut digits = NumBuffer::new();
+        let digits = key.format_into(&mut digits);
         let zeros = "00000000".get(digits.len()..).unwrap_or_default();
         self.buffer.clear();
         self.append([method, " /v2/keys"]);

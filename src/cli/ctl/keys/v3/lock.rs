@@ -118,7 +118,7 @@ fn contend(
     ttl: i64,
     words: &[OsString],
 ) -> Outcome {
-    let name = String::from_utf8_lossy(prefix.strip_suffix(b"/").unwrap_or(prefix));
+    let name = String::from_utf8_lossy(prefix.trim_suffix(b"/"));
     let is_lock = proposal.is_none();
     if is_lock {
         report(&format!("waiting for {name}"));

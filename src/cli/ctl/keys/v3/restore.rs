@@ -33,7 +33,7 @@ const ADD_HOST: &str = "run 'etcdctl member add NAME --peer-urls URL', and start
 
 pub(super) fn restore(file: &Path, matches: &ArgMatches) -> Result<(), Exit> {
     let given = matches.get_one::<PathBuf>("data-dir");
-    let given = given.filter(|path| !path.as_os_str().is_empty()).cloned();
+    let given = given.filter(|path| !path.is_empty()).cloned();
     let name = args::text(matches, "name").map(String::from);
     let name = name.or_else(|| systemd::member_name(given.as_ref()?));
     let name = name.as_deref().unwrap_or(DEFAULT_NAME);

@@ -45,7 +45,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     } else {
         let (mut command, mut script) = (crate::command(global.mode), Vec::new());
         clap_complete::generate(shell, &mut command, client_name::get(), &mut script);
-        String::from_utf8_lossy(&script).into_owned()
+        String::from_utf8_lossy_owned(script)
     };
     Ok(output::print(&text)?)
 }

@@ -224,7 +224,7 @@ pub(crate) fn is_v3_request(entry: &Entry) -> bool {
 
 /// Describes a key that [`Tree::apply_entries`] has returned.
 pub(crate) fn describe_clash(key: &str) -> String {
-    let key = key.strip_prefix(CLIENT_KEYS).unwrap_or(key);
+    let key = key.trim_prefix(CLIENT_KEYS);
     format!("two v2 keys have names that are not UTF-8, and both become {key:?}")
 }
 

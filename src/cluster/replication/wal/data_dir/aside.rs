@@ -39,7 +39,7 @@ const NAMES: [&str; 8] = [
 
 /// Whether a name in a data directory is that of a folder with files that were set aside.
 pub(crate) fn is_aside(name: &str) -> bool {
-    number(name.strip_suffix(PARTIAL).unwrap_or(name)).is_some()
+    number(name.trim_suffix(PARTIAL)).is_some()
 }
 
 fn number(name: &str) -> Option<u32> {

@@ -533,7 +533,7 @@ fn create(path: &Path) -> Result<(), StorageError> {
 /// Sync the names of new directories, whose content will be durable.
 fn sync_names(path: &Path, above: &Path) -> io::Result<()> {
     for new in path.ancestors().skip(1) {
-        if new == above || new.as_os_str().is_empty() {
+        if new == above || new.is_empty() {
             break;
         }
         File::open(new)?.sync_all()?;
@@ -545,7 +545,7 @@ fn sync_names(path: &Path, above: &Path) -> io::Result<()> {
 fn nearest(path: &Path) -> PathBuf {
     let above = path.ancestors().skip(1).find(|above| above.exists());
     match above {
-        Some(above) if above.as_os_str().is_empty() => PathBuf::from("."),
+        Some(above) if above.is_empty() => PathBuf::from("."),
         Some(above) => above.to_path_buf(),
         None => PathBuf::from("."),
     }

@@ -560,7 +560,7 @@ impl NameChange {
 
 fn folder_of(name: &str) -> String {
     name.rsplit_once('/')
-        .map_or(String::new(), |(folder, _)| folder.to_string())
+        .map_or_default(|(folder, _)| folder.to_string())
 }
 
 /// Write into `file`, filling gaps with zeros.

@@ -1,6 +1,4 @@
 //! A snapshot file outside a data directory, such as a backup: the same bytes as [`snapshot`](super) writes.
-
-use std::convert::Infallible;
 use std::io::{self, Cursor, Read, Seek};
 
 use bytes::Bytes;
@@ -76,7 +74,7 @@ pub(crate) fn encode_snapshot(
 ///
 /// [`InvalidSnapshot`].
 pub fn decode_snapshot(file: &[u8]) -> Result<(SnapshotMeta, &[u8]), InvalidSnapshot> {
-    match check::<Infallible>(&mut Cursor::new(file), file.len() as u64) {
+    match check::<!>(&mut Cursor::new(file), file.len() as u64) {
         Ok((meta, start)) => Ok((meta, &file[start..file.len() - TRAILER_LENGTH])),
         Err(ReadError::Invalid(error)) => Err(error),
         Err(ReadError::Io(_)) => Err(InvalidSnapshot::WrongLength),

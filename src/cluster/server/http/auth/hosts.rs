@@ -27,7 +27,7 @@ impl AllowedHosts {
     pub(crate) fn allows(&self, host: &str) -> bool {
         let Some(names) = &self.0 else { return true };
         let address = host.trim_start_matches('[').trim_end_matches(']');
-        let is_without_domain = !host.strip_suffix('.').unwrap_or(host).contains('.');
+        let is_without_domain = !host.trim_suffix('.').contains('.');
         is_without_domain || address.parse::<IpAddr>().is_ok() || names.contains(&normalize(host))
     }
 }

@@ -2,8 +2,6 @@
 //!
 //! The calls of a connection run within its task, and not as tasks of their own. So they stay on its thread, the driver wakes
 //! it once for all their results, the responses of a turn share one write, and no call outlives its connection.
-
-use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
@@ -103,7 +101,7 @@ pub(super) async fn serve(
     let requests = Arc::new(requests);
     let service = service_fn(move |request| {
         let requests = requests.clone();
-        async move { Ok::<_, Infallible>(requests.respond(request).await) }
+        async move { Ok::<_, !>(requests.respond(request).await) }
     });
     let mut connection = pin!(
         http2::Builder::new(calls.new.clone())

@@ -1,6 +1,4 @@
 //! The requests of an HTTP/2 connection: gRPC calls, and plain requests, which take the same path as with HTTP/1.
-
-use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -30,7 +28,7 @@ use crate::http::v3::Session;
 use crate::http::v3::grpc::{self, GrpcBody};
 use crate::http::v3::stall::{PIECE_BYTES, Stalls, UNTIMED_BYTES_MAX};
 
-type PlainBody = UnsyncBoxBody<Bytes, Infallible>;
+type PlainBody = UnsyncBoxBody<Bytes, !>;
 
 /// The connection that a plain request counts as: its own, or a further one.
 type Slot = (Option<OwnedSemaphorePermit>, Option<Share>);
@@ -151,7 +149,7 @@ impl Requests {
         let chunks = body.into_data_stream().map(|Ok(chunk)| Ok(chunk));
         let pieces = self.stalls.pace(Box::pin(chunks), untimed_bytes, limit);
         let frames = pieces.filter_map(|piece| future::ready(piece.ok().map(Frame::data)));
-        StreamBody::new(frames.map(Ok::<_, Infallible>)).boxed_unsync()
+        StreamBody::new(frames.map(Ok::<_, !>)).boxed_unsync()
     }
 
     async fn handle(&self, mut request: Request<Incoming>, activity: Arc<Activity>) -> Reply {
@@ -173,12 +171,12 @@ impl Requests {
 
 impl hyper::body::Body for ResponseBody {
     type Data = Bytes;
-    type Error = Infallible;
+    type Error = !;
 
     fn poll_frame(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, !>>> {
         match self.get_mut() {
             Self::Grpc(body) => Pin::new(body).poll_frame(context),
             Self::Plain(body) => Pin::new(body).poll_frame(context),

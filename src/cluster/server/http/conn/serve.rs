@@ -1,6 +1,4 @@
 //! Serving the connections to a port within their limits, and closing them.
-
-use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -304,7 +302,7 @@ pub(super) async fn serve_protocols<S>(
             }
             let mut reply = connection.respond(&mut guard, &mut request).await;
             connection.handover.put(&request, &mut reply, guard);
-            Ok::<_, Infallible>(reply)
+            Ok::<_, !>(reply)
         }
     });
     loop {
@@ -374,7 +372,7 @@ async fn serve_requests<S, H>(
 ) -> Option<(Socket<S>, Option<Events>)>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    H: Service<Request<Incoming>, Response = Reply, Error = Infallible>,
+    H: Service<Request<Incoming>, Response = Reply, Error = !>,
 {
     let connection = http1::Builder::new()
         .title_case_headers(true)

@@ -1,6 +1,4 @@
 //! Bodies: those of requests, read whole within limits, and those of responses, sent whole or event by event.
-
-use std::convert::Infallible;
 use std::error::Error;
 use std::io;
 use std::pin::Pin;
@@ -137,12 +135,12 @@ impl Body {
 
 impl hyper::body::Body for Body {
     type Data = Bytes;
-    type Error = Infallible;
+    type Error = !;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, !>>> {
         match &mut self.content {
             Content::End => Poll::Ready(None),
             Content::Taken => Poll::Pending,

@@ -4,6 +4,7 @@
 //! accepts no target above 64 KiB. etcd 0.4 served them all. Escaped, they have the same meaning and pass; a long
 //! query string is kept beside the request.
 
+use std::fmt::NumBuffer;
 use std::ops::Range;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -54,8 +55,8 @@ pub(crate) fn find_end(bytes: &[u8], from: usize) -> Option<usize> {
 
 /// Returns whether a head announces a body of exactly `length` bytes, and in no other way than by one `Content-Length`.
 pub(crate) fn announces(head: &[u8], length: usize) -> bool {
-    let mut digits = itoa::Buffer::new();
-    let digits = digits.format(length).as_bytes();
+    let mut digits = NumBuffer::new();
+    let digits = length.format_into(&mut digits).as_bytes();
     let mut is_announced = false;
     for at in memchr_iter(b'\n', head) {
         let value_of = |name: &[u8]| {

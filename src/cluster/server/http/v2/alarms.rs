@@ -35,7 +35,7 @@ pub(crate) async fn handle(api: &ApiState, method: &Method) -> Reply {
             name: view
                 .store
                 .member(id)
-                .map_or_else(String::new, |member| member.name.clone()),
+                .map_or_default(|member| member.name.clone()),
             alarm: alarm.name(),
             reason: view.store.explain_alarm(alarm),
         });

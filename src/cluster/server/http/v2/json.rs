@@ -3,6 +3,7 @@
 //! `encode` serializes a struct. Keys and events are written by hand, with [`string`] and [`integer`], because
 //! they are most of the traffic: values are copied once, without an intermediate tree.
 
+use std::fmt::NumBuffer;
 use std::io;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -101,7 +102,7 @@ pub(crate) fn string_part(out: &mut BytesMut, text: &[u8]) {
 
 /// Appends an integer in decimal.
 pub fn integer(out: &mut BytesMut, number: u64) {
-    out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
+    out.extend_from_slice(number.format_into(&mut NumBuffer::new()).as_bytes());
 }
 
 /// Appends a finite float as the shortest text that round-trips. Uses exponent notation for magnitudes below 1e-6 and from

@@ -1,6 +1,4 @@
 //! gRPC: a call as a request and a response of HTTP/2.
-
-use std::convert::Infallible;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
@@ -166,12 +164,12 @@ fn add_status(status: &Status, headers: &mut HeaderMap) {
 
 impl Body for GrpcBody {
     type Data = Bytes;
-    type Error = Infallible;
+    type Error = !;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, !>>> {
         let next = match &mut *self {
             Self::One(message) => message.take().map(Ok),
             Self::Many(messages) => ready!(messages.poll_next_unpin(context)),

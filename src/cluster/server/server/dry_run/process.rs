@@ -60,9 +60,7 @@ impl EtcdProcess {
             wal_dir: wal_dir.ok_or_else(no_etcd)?.to_owned(),
         };
 
-        let read = |name: &str| {
-            fs::read(folder.join(name)).map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
-        };
+        let read = |name: &str| fs::read(folder.join(name)).map(String::from_utf8_lossy_owned);
         let status = read_status(id).ok_or_else(no_etcd)?;
         let command = read("cmdline")?;
         let variables = read("environ")?;

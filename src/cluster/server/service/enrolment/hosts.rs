@@ -391,9 +391,9 @@ impl Service {
             }
             Ok((_, known)) => known,
             Err(HostError::LacksCa(_) | HostError::Refused(HostRefusal::UnknownKey))
-                if token.is_some() =>
+                if let Some(token) = &token =>
             {
-                let claims = self.verify_join_token(token.as_deref().unwrap_or_default())?;
+                let claims = self.verify_join_token(token)?;
                 return self.enrol(application, claims.into()).await.map(|()| None);
             }
             Err(error @ HostError::Refused(HostRefusal::UnknownKey)) => {

@@ -183,7 +183,7 @@ pub(in crate::service) fn list_spellings(store: &Store, key: &str) -> Vec<(Api, 
 pub(in crate::service) fn list_hook_keys(hooks: &[Item]) -> BTreeMap<String, String> {
     let keys = hooks.iter().filter_map(|hook| {
         let label = hook.source.as_deref()?;
-        let key = label.strip_prefix("v3:").unwrap_or(label);
+        let key = label.trim_prefix("v3:");
         Some((hook.name.clone(), key.to_owned()))
     });
     keys.collect()

@@ -84,7 +84,7 @@ impl Lock {
     fn read(store: &Store, group: Option<String>) -> Option<Self> {
         let branch = group
             .as_ref()
-            .map_or_else(String::new, |name| format!("/groups/{name}"));
+            .map_or_default(|name| format!("/groups/{name}"));
         let node = read_node(store, &format!("{DIRECTORY}{branch}/semaphore"))?;
         let semaphore = Semaphore::parse(node.value.as_deref()?)?;
 

@@ -22,8 +22,6 @@
 //!
 //! Each deletion is conditional on the key's `mod_revision`, so it fails if another request has
 //! written the key in the meantime.
-
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -154,7 +152,7 @@ impl Queue {
 
     /// Records in the store that the lock or election call that wrote `kv` is still waiting.
     /// Refreshes that record until the future is dropped.
-    pub(super) async fn record_waiting(&self, kv: &KeyValue) -> Infallible {
+    pub(super) async fn record_waiting(&self, kv: &KeyValue) -> ! {
         tokio::time::sleep(RECORD_WAITING_AFTER).await;
         loop {
             // Ignore a failure, because the `Waiting` record is needed only for cleanup. At worst,

@@ -201,7 +201,7 @@ fn list_service_names(announcers: &[Item]) -> Vec<String> {
             .announcer
             .as_ref()
             .and_then(|facts| facts.unit.as_deref());
-        names.extend(unit.map(|unit| unit.strip_suffix(".service").unwrap_or(unit)));
+        names.extend(unit.map(|unit| unit.trim_suffix(".service")));
     }
     names.into_iter().map(String::from).collect()
 }

@@ -69,7 +69,7 @@ pub(super) fn to_service_keys(keys: &[&[String]]) -> Vec<String> {
     let is_valid = |key: &&String| key.len() <= 255 && !key.contains(char::is_control);
     let valid = keys.iter().copied().flatten().filter(is_valid);
     let mut keys = Vec::from_iter(valid.map(|key| {
-        let segments = key.strip_prefix("v3:").unwrap_or(key).split('/');
+        let segments = key.trim_prefix("v3:").split('/');
         Vec::from_iter(segments.filter(|one| !one.is_empty())).join("/")
     }));
 

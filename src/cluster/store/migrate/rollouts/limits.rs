@@ -61,5 +61,5 @@ fn check_name(name: &str, bytes_max: usize) -> Result<(), Refusal> {
 
 fn check_reason(reason: &str) -> Result<(), Refusal> {
     let is_valid = reason.chars().nth(REASON_MAX).is_none();
-    is_valid.then_some(()).ok_or(Refusal::LongReason)
+    is_valid.ok_or(Refusal::LongReason)
 }

@@ -214,7 +214,7 @@ pub fn find_unknown(names: impl IntoIterator<Item = String>) -> Vec<Unknown> {
                 .all(|one| one != name)
         })
         .map(|name| {
-            let short = name.strip_prefix(PREFIX).unwrap_or(&name);
+            let short = name.trim_prefix(PREFIX);
             let shorts = known().filter_map(|one| one.strip_prefix(PREFIX));
             let near = nearest(short, shorts).map(|near| format!("{PREFIX}{near}"));
             Unknown::new(&name, short, near.as_deref())

@@ -43,7 +43,7 @@ pub fn version(program: &str) -> String {
 
 /// The first line of each program's help, with the version of oxetcd.
 pub fn heading(program: &str) -> String {
-    let commit = COMMIT.map_or_else(String::new, |commit| format!(", commit {commit}"));
+    let commit = COMMIT.map_or_default(|commit| format!(", commit {commit}"));
     format!("{program} {API_VERSION} (oxetcd {VERSION}){commit}")
 }
 

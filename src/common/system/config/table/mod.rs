@@ -153,7 +153,7 @@ impl Form {
 impl FileKey {
     /// The key that corresponds to a variable.
     pub(crate) fn from_variable(variable: &str) -> Self {
-        let name = variable.strip_prefix("ETCD_").unwrap_or(variable);
+        let name = variable.trim_prefix("ETCD_");
         let (section, key) = if let Some(rest) = name.strip_prefix("PEER_") {
             (Some("peer"), rest)
         } else if let Some(rest) = name.strip_prefix("CLUSTER_") {

@@ -387,7 +387,7 @@ impl Merged {
         let group = self.get(OptionId::UnixSocketGroup, |text| Ok(text.trim().to_owned()))?;
         let group = group.filter(|group| !group.is_empty());
         let socket = |path: PathBuf| UnixSocket { path, mode, group };
-        Ok(path.filter(|path| !path.as_os_str().is_empty()).map(socket))
+        Ok(path.filter(|path| !path.is_empty()).map(socket))
     }
 
     /// `-force` discards what `-force-new-cluster` keeps.

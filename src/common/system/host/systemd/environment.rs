@@ -96,7 +96,7 @@ fn apply(
         }
         "EnvironmentFile" if value.is_empty() => environment.files.clear(),
         "EnvironmentFile" => {
-            let path = value.strip_prefix('-').unwrap_or(value);
+            let path = value.trim_prefix('-');
             match expand(path, &specifier) {
                 Some(path) if is_plain_path(&path) => environment.files.push(path),
                 _ => environment.is_opaque = true,

@@ -129,7 +129,7 @@ fn run_systemctl(command: &mut Command) -> io::Result<String> {
         let reason = format!("systemctl ended with {}", output.status);
         return Err(io::Error::other(reason));
     }
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    Ok(String::from_utf8_lossy_owned(output.stdout))
 }
 
 #[cfg(test)]

@@ -98,7 +98,7 @@ fn compare_host(host: &str, domain: &str) -> Option<bool> {
         return None;
     }
     let (host, domain) = (host.to_ascii_lowercase(), domain.to_ascii_lowercase());
-    let suffix = format!(".{}", domain.strip_prefix('.').unwrap_or(&domain));
+    let suffix = format!(".{}", domain.trim_prefix('.'));
     Some(domain.is_empty() || host == domain || host.ends_with(&suffix))
 }
 

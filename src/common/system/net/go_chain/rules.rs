@@ -37,9 +37,7 @@ pub(super) fn check_extensions(certificate: &X509Certificate<'_>) -> Result<(), 
         return Err(ChainDefect::CriticalExtension { subject, oid }.into());
     }
     let is_for_clients = usage.is_none_or(|usage| usage.value.client_auth || usage.value.any);
-    is_for_clients
-        .then_some(())
-        .ok_or(CertificateError::InvalidPurpose)
+    is_for_clients.ok_or(CertificateError::InvalidPurpose)
 }
 
 #[expect(

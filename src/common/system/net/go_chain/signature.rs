@@ -146,5 +146,5 @@ pub(super) fn verify(
             .verify(signed.as_ref(), signature)
             .is_ok()
     });
-    is_valid.then_some(()).ok_or(CertificateError::BadSignature)
+    is_valid.ok_or(CertificateError::BadSignature)
 }

@@ -113,7 +113,7 @@ impl CommandSpec {
     /// Returns the program name, for messages.
     pub(crate) fn name(&self) -> String {
         let first = self.words.first();
-        first.map_or_else(String::new, |word| word.to_string_lossy().into_owned())
+        first.map_or_default(|word| word.to_string_lossy().into_owned())
     }
 
     /// Checks that the command's program could be started now.

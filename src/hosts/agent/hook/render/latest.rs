@@ -1,6 +1,4 @@
 //! Renders the latest keys in the hook service. It retries after host failures, reports slow renderings, and cancels stale ones.
-
-use std::convert::Infallible;
 use std::future::pending;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -118,7 +116,7 @@ impl HookRenderer {
         Ok(prepared)
     }
 
-    async fn show_if_slow(&self) -> Infallible {
+    async fn show_if_slow(&self) -> ! {
         sleep(SHOW_AFTER).await;
         self.update(|status| status.awaits_rendering = true);
         self.notify.report_soon();

@@ -150,10 +150,7 @@ impl Translation {
     }
 
     fn action(&mut self, action: &str) {
-        if let Some(comment) = action
-            .strip_prefix("/*")
-            .and_then(|rest| rest.strip_suffix("*/"))
-        {
+        if let Some(comment) = action.strip_circumfix("/*", "*/") {
             return self.writer.comment(comment.trim());
         }
 

@@ -97,10 +97,7 @@ fn escape_backslashes(text: &str) -> String {
     let expressions = tags.filter(|tag| !tag.is_statement);
     for token in expressions.flat_map(|tag| tag.tokens) {
         for quote in ['"', '\''] {
-            if let Some(content) = token
-                .strip_prefix(quote)
-                .and_then(|rest| rest.strip_suffix(quote))
-            {
+            if let Some(content) = token.strip_circumfix(quote, quote) {
                 let start = content.as_ptr().addr() - text.as_ptr().addr();
                 escaped += &text[copied..start];
                 escaped += &content

@@ -50,9 +50,7 @@ pub(super) fn is_masked(value: &Value) -> bool {
 /// Returns whether `value` stands for a secret itself, and not for a part or a result.
 pub(super) fn is_whole_secret(value: &Value) -> bool {
     let text = value.as_str().unwrap_or_default();
-    let expression = text
-        .strip_prefix(OPEN)
-        .and_then(|rest| rest.strip_suffix(CLOSE));
+    let expression = text.strip_circumfix(OPEN, CLOSE);
     expression.is_some_and(|name| {
         name.chars()
             .all(|letter| letter.is_alphanumeric() || letter == '_')

@@ -86,7 +86,7 @@ fn list(tree: Tree, prefix: &str, now: Timestamp) -> (Vec<Saved>, usize) {
     for (position, (key, node)) in nodes.iter().enumerate() {
         let next = nodes.get(position + 1);
         let has_children = next.is_some_and(|(next, _)| below(next, key));
-        let own = key.strip_prefix(prefix).unwrap_or(key);
+        let own = key.trim_prefix(prefix);
         let is_needed = node.value.is_some() || node.expires.is_some() || !has_children;
         if is_needed && !is_of_cluster(own) {
             saved.push(Saved {

@@ -1,7 +1,6 @@
 //! Renewing the leases that an import has granted, so that they last until it ends.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt, stream};
@@ -39,7 +38,7 @@ impl Renewals {
     }
 
     /// Renews the leases until the future is dropped.
-    pub(super) async fn run(&self, client: &Client) -> Infallible {
+    pub(super) async fn run(&self, client: &Client) -> ! {
         loop {
             tokio::time::sleep(CHECK_EVERY).await;
             self.renew_due(client).await;

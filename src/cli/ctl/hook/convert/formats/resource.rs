@@ -308,7 +308,7 @@ fn block(text: &str) -> String {
         (false, false) => "-",
     };
     let mut block = format!("|{end}");
-    for line in text.strip_suffix('\n').unwrap_or(text).split('\n') {
+    for line in text.trim_suffix('\n').split('\n') {
         block.push('\n');
         if !line.is_empty() {
             block.push_str("      ");

@@ -144,7 +144,7 @@ fn check_replacement(
             if let Err(obstacle) = emptied
                 && obstacle != new.dest
             {
-                let name = obstacle.strip_prefix(&new.dest).unwrap_or(&obstacle);
+                let name = obstacle.trim_prefix(&new.dest);
                 return Err(io::Error::other(format!(
                     "it is a directory that contains {}, which is another program's; move that away, or remove it with `absent: true` in an earlier change",
                     name.display()

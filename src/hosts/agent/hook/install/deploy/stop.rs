@@ -111,7 +111,7 @@ impl Applier {
         let state = UnitState::read_patiently(unit).await?;
 
         // Another file may define the unit now, such as /etc/fstab.
-        if !state.is_active() || !state.fragment.as_os_str().is_empty() {
+        if !state.is_active() || !state.fragment.is_empty() {
             return Ok(());
         }
         check_dependents(&state, |_| false).await?;

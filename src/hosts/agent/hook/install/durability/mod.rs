@@ -201,7 +201,7 @@ async fn list_local(plan: &StatePlan) -> Result<Vec<FileSystem>, WriteError> {
 
 fn read_table(path: &str) -> Result<String, WriteError> {
     let bytes = fs::read(path).map_err(|error| WriteError::reading(Path::new(path), error))?;
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
+    Ok(String::from_utf8_lossy_owned(bytes))
 }
 
 /// Runs `task` for a file system. Returns `None` if no mount point of it is an accessible directory.

@@ -104,7 +104,7 @@ pub(super) fn read_appended(log: &File) -> String {
     let mut bytes = Vec::new();
     // Ignore an error, because the text only explains a failure.
     let _ = log.take(LOG_BYTES_MAX).read_to_end(&mut bytes);
-    String::from_utf8_lossy(&bytes).into_owned()
+    String::from_utf8_lossy_owned(bytes)
 }
 
 /// Returns whether `signal` is pending, blocked or ignored.
@@ -116,5 +116,5 @@ fn defers_signal(status: &Status, signal: Signal) -> bool {
 /// Reads a file of a process. The text is empty if the process is gone.
 fn read_proc(pid: u32, name: &str) -> String {
     let bytes = fs::read(format!("/proc/{pid}/{name}")).unwrap_or_default();
-    String::from_utf8_lossy(&bytes).into_owned()
+    String::from_utf8_lossy_owned(bytes)
 }

@@ -90,7 +90,7 @@ impl ReloadWatch {
 
     /// Returns the full name of the watched unit.
     pub(super) fn to_service_name(&self) -> String {
-        let stem = self.unit.strip_suffix(".service").unwrap_or(&self.unit);
+        let stem = self.unit.trim_suffix(".service");
         format!("{stem}.service")
     }
 
@@ -236,8 +236,8 @@ fn sends_reload_signal(command: &[String], program: Program) -> bool {
         signal == Signal::SIGHUP || (signal == Signal::SIGUSR2 && program == Program::Haproxy)
     };
     let mut signals = command
-        .windows(2)
-        .filter_map(|pair| parse_signal(&pair[0], &pair[1]));
+        .array_windows()
+        .filter_map(|[flag, value]| parse_signal(flag, value));
     command.iter().any(|word| is_kill(word)) && signals.any(is_reload)
 }
 

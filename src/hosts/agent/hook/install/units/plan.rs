@@ -79,7 +79,7 @@ impl UnitChange {
         let is_affected_by =
             |other: &UnitState| unit.follows.contains(&other.name) || other.listens_for(&unit.name);
         let has_run = self.ran_before.contains(&unit.name);
-        let is_installed = !unit.fragment.as_os_str().is_empty();
+        let is_installed = !unit.fragment.is_empty();
         self.ships(unit) || is_installed && (has_run || known.iter().any(is_affected_by))
     }
 

@@ -35,8 +35,8 @@ fn to_linker_script(list: &str) -> String {
         .map(|paragraph| select_sections(list_symbols(paragraph)))
         .collect();
 
-    // Hashes change with the versions of the compiler and of any crate. Names remain, but a name matches each instance
-    // of a generic function. These get a section of their own, which stays unmapped while the hashes are current.
+    // Hashes change with the versions of the compiler and of any crate. Functions that match only
+    // without them get a section of their own, which stays unmapped while the hashes are current.
     let names = BTreeSet::from_iter(list_symbols(list).map(to_pattern_without_hash));
     let warm = select_sections(names.iter().map(String::as_str));
 
@@ -63,15 +63,9 @@ fn select_sections<'a>(patterns: impl Iterator<Item = &'a str>) -> String {
     format!("*({sections})\n")
 }
 
-/// Removes the hashes of Rust's two mangling schemes from a symbol. `packaging/build` does the same.
+/// Replaces the hashes in a symbol with wildcards. `packaging/build` ignores the same hashes.
 fn to_pattern_without_hash(symbol: &str) -> String {
-    if symbol.starts_with("_ZN")
-        && let Some((name, _hash)) = symbol.rsplit_once("17h")
-    {
-        return format!("{name}17h");
-    }
-
-    // The scheme v0 has `Cs`, a hash and `_` before the name of each crate.
+    // A mangled symbol has `Cs`, a hash and `_` before the name of each crate.
     let mut pattern = String::new();
     let mut rest = symbol;
     while let Some((before, after)) = rest.split_once("Cs")

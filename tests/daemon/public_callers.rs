@@ -46,8 +46,9 @@ fn private_addresses_serve_only_private_callers() {
         for port in 4001 2379 4002; do
             expect 403 203.0.113.9 203.0.113.5:$port/v2/keys/a -X PUT -d value=2
             expect 403 203.0.113.9 203.0.113.5:$port/v3/kv/put -d '{"key":"YQ=="}'
-            printf '\0\0\0\0\3\n\1a' | expect 200 203.0.113.9 203.0.113.5:$port/etcdserverpb.KV/Put -D head \
-                --http2-prior-knowledge -H 'Content-Type: application/grpc' --data-binary @-
+            # Send no message, because curl 7.88 drops a response that arrives before it has sent the body.
+            expect 200 203.0.113.9 203.0.113.5:$port/etcdserverpb.KV/Put -D head \
+                --http2-prior-knowledge -H 'Content-Type: application/grpc' -X POST
             grep -q 'grpc-status: 7' head
         done
         [ "$($ctl get /a)$($ctl v3 get a)" = 1 ]

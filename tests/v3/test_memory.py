@@ -120,3 +120,16 @@ def test_a_burst_of_watchers_takes_at_most_8_kb_each(start_cluster):
         each = (read_memory(member) - before) / WATCHERS
     print(f"bytes for each watcher: {each:.0f}")
     assert each <= 8000
+
+
+def test_an_idle_member_returns_the_memory_of_closed_connections(start_cluster):
+    member = start_cluster(size=1).members[0]
+    before = read_memory(member, "RssAnon")
+    unfinished = b"PUT /v2/keys/a HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: 400000\r\n\r\nvalue=" + b"x" * 200_000
+
+    with contextlib.ExitStack() as stack:
+        for _ in range(400):
+            stack.enter_context(socket.create_connection(("127.0.0.1", member.client_port))).sendall(unfinished)
+        wait_for(lambda: read_memory(member, "RssAnon") > before + 60 * MB, "the member holds the bodies")
+
+    wait_for(lambda: read_memory(member, "RssAnon") < before + 20 * MB, "the memory is returned")

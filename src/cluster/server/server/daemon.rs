@@ -268,6 +268,7 @@ async fn supervise(
     if reload.current.ready == Ready::Quorum {
         wait_for_leader(&condition, &reload.tls).await;
     }
+    crate::memory::end_start();
 
     let mut reported = condition.status(&reload.tls);
     let mut reported_at = Instant::now();

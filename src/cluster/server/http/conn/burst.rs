@@ -2,7 +2,7 @@
 //!
 //! hyper allocates two buffers for each, which a watch needs only until its head is sent. Unpaced, a thread parses all
 //! requests of a burst before it sends the first head. The buffers of all are then resident at once, and stay so until the
-//! allocator [returns them](oxetcd_system::host::memory).
+//! allocator [returns them](crate::memory).
 //!
 //! A head also waits for the driver, so a late driver holds further watches back. The wait of a linearizable watch for the
 //! quorum does not: without a quorum, it would keep out the watches that need none.

@@ -2,6 +2,8 @@
 
 use bytes::Bytes;
 
+use oxetcd_base::util::escape::is_printable;
+
 use super::terminal::output;
 
 /// The lowest key; as the end of a range, no end.
@@ -23,8 +25,6 @@ pub(crate) fn parse_lease(text: &str) -> Result<i64, &'static str> {
 
 /// Quotes bytes as Go's `%q` does.
 pub(crate) fn quote(bytes: &[u8]) -> String {
-    // After another character, Rust escapes the same Unicode categories as Go.
-    let is_printable = |c: char| format!("a{c}").escape_debug().count() == 2;
     let mut quoted = String::from('"');
     for chunk in bytes.utf8_chunks() {
         for c in chunk.valid().chars() {

@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use unicode_properties::{GeneralCategoryGroup, UnicodeGeneralCategory};
+
 /// Escapes control characters other than line breaks and tabs as `\x1b`, since a value could otherwise
 /// change what the terminal shows, or what is typed into it.
 pub fn escape_controls(text: &str) -> Cow<'_, str> {
@@ -18,4 +20,33 @@ pub fn escape_controls(text: &str) -> Cow<'_, str> {
         }
     }
     Cow::Owned(escaped)
+}
+
+/// Returns whether Go's `%q` and Python's `repr` count `letter` as printable, and so need no code for it.
+pub fn is_printable(letter: char) -> bool {
+    let group = letter.general_category_group();
+    letter == ' '
+        || !matches!(
+            group,
+            GeneralCategoryGroup::Other | GeneralCategoryGroup::Separator
+        )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn printable_characters_are_those_of_python() {
+        assert!(
+            " ~ü\u{301}\u{115f}\u{fe0f}\u{fffd}😀"
+                .chars()
+                .all(is_printable)
+        );
+        assert!(
+            !"\n\x7f\u{a0}\u{ad}\u{200b}\u{2028}\u{e000}\u{e0001}"
+                .chars()
+                .any(is_printable)
+        );
+    }
 }

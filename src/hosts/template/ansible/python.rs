@@ -7,6 +7,8 @@ use std::sync::Arc;
 use minijinja::value::{DynObject, Object, ObjectRepr, Tuple, Value, ValueKind};
 use minijinja::{Error, ErrorKind};
 
+use oxetcd_base::util::escape::is_printable;
+
 use crate::text::{check_depth, check_size, invalid};
 use crate::watched::tree::TreeNode;
 
@@ -281,7 +283,7 @@ fn quote(text: &str) -> String {
         match letter {
             '\n' | '\r' | '\t' | '\\' => out.extend(letter.escape_default()),
             _ if letter == mark => out.extend(['\\', mark]),
-            _ if is_visible(letter) => out.push(letter),
+            _ if is_printable(letter) => out.push(letter),
             '\0'..='\u{ff}' => out += &format!("\\x{code:02x}"),
             '\u{100}'..='\u{ffff}' => out += &format!("\\u{code:04x}"),
             _ => out += &format!("\\U{code:08x}"),
@@ -289,16 +291,4 @@ fn quote(text: &str) -> String {
     }
     out.push(mark);
     out
-}
-
-fn is_visible(letter: char) -> bool {
-    if letter.is_ascii() {
-        return !letter.is_control();
-    }
-
-    // Rust escapes the same characters as Python, so test whether `escape_debug` leaves `letter` as
-    // it is.
-    //
-    // The space is needed because Rust always escapes a combining mark at the start of a string.
-    format!(" {letter}").escape_debug().count() == 2
 }

@@ -4,6 +4,8 @@ use data_encoding::{HEXLOWER, HEXUPPER};
 use minijinja::Error;
 use minijinja::value::{Value, ValueKind};
 
+use oxetcd_base::util::escape::is_printable;
+
 use super::value::{Pair, as_float, entries, integer, is_nil, mismatch, text};
 use crate::text::{check_size, invalid};
 
@@ -241,10 +243,7 @@ fn quote(text: &str) -> String {
         match u32::from(letter) {
             0x20..0x7f => letter.to_string(),
             code @ ..0x80 => format!("\\x{code:02x}"),
-            // Keep printable characters, which are those that `escape_debug` leaves alone. Prepend
-            // an `a` for the test, because `escape_debug` escapes a combining mark at the start of
-            // a string.
-            _ if format!("a{letter}").escape_debug().count() == 2 => letter.to_string(),
+            _ if is_printable(letter) => letter.to_string(),
             code @ ..0x1_0000 => format!("\\u{code:04x}"),
             code => format!("\\U{code:08x}"),
         }

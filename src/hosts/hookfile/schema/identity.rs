@@ -14,6 +14,7 @@ use oxetcd_base::api::Api;
 use oxetcd_fleet::rollout::MinHealthy;
 
 use super::file::{Hook, WrittenGuards};
+use super::literal::quote;
 use super::path_item::{PathItem, PathKind};
 use super::settings::{FileSettings, OnDrift, VarsKey};
 use super::template::{Check, Syntax, Template, TemplateText};
@@ -381,11 +382,9 @@ impl Encode for Duration {
     }
 }
 
-/// Encodes text as a Rust string literal. The tests pin each kind of escape, because the standard
-/// library does not promise to keep them.
 impl Encode for &str {
     fn encode(&self) -> String {
-        format!("{self:?}")
+        quote(self)
     }
 }
 

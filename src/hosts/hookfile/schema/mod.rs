@@ -13,6 +13,7 @@ mod inputs;
 pub mod json;
 pub mod key_hook;
 pub mod keys;
+mod literal;
 pub mod locations;
 mod migrate;
 pub mod misplaced;

@@ -4,6 +4,7 @@
 //! ```text
 //! bare-server ADDRESS
 //! ```
+
 use std::error::Error;
 use std::net::TcpListener;
 use std::thread;

@@ -1,4 +1,5 @@
 //! A minimal gRPC client that shows the transport: it sends any bytes, and messages in JSON.
+
 use std::net::SocketAddr;
 use std::time::Duration;
 

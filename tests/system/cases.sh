@@ -108,7 +108,7 @@ case_package() {
   guide h1 one-host/install >/dev/null
   within 20 is_active h1 etcd
   within 10 guide h1 systemctl/status
-  # The allocator follows the unit, although the sandbox filters system calls.
+  # The allocator turns off huge pages, although the sandbox filters system calls.
   host_run h1 'grep -q "^THP_enabled:.0" /proc/$(systemctl show -P MainPID etcd)/status' || fail "etcd may use huge pages"
   for block in one-host/keys one-host/ttl one-host/v3 one-host/hook one-host/start-hooks systemctl/doctor systemctl/logs; do
     guide h1 "$block" >/dev/null

@@ -1,6 +1,7 @@
 //! Passes a browser's requests on to the members, with the credentials of a client.
 //!
 //! The caller decides which requests may pass. No header of the browser reaches a member.
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -5,6 +5,7 @@
 //! that is silent or cut off, a store that was replaced, and rights that were lost.
 //!
 //! It sends no progress requests: etcd before 3.5.13 answers them ahead of events that are still due.
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

@@ -1,6 +1,7 @@
 //! Checks whether the announced instance is its service's primary, and reports the result.
 //!
 //! This runs beside the health check, so neither delays the other. The result never affects the key.
+
 use std::env;
 use std::time::Duration;
 

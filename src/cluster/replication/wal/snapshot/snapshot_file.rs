@@ -1,4 +1,5 @@
 //! A snapshot file outside a data directory, such as a backup: the same bytes as [`snapshot`](super) writes.
+
 use std::io::{self, Cursor, Read, Seek};
 
 use bytes::Bytes;

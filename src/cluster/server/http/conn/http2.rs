@@ -2,6 +2,7 @@
 //!
 //! The calls of a connection run within its task, and not as tasks of their own. So they stay on its thread, the driver wakes
 //! it once for all their results, the responses of a turn share one write, and no call outlives its connection.
+
 use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};

@@ -1,4 +1,5 @@
 //! The requests of an HTTP/2 connection: gRPC calls, and plain requests, which take the same path as with HTTP/1.
+
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};

@@ -1,4 +1,5 @@
 //! Serving the connections to a port within their limits, and closing them.
+
 use std::future::poll_fn;
 use std::io;
 use std::net::{IpAddr, SocketAddr};

@@ -1,4 +1,5 @@
 //! Bodies: those of requests, read whole within limits, and those of responses, sent whole or event by event.
+
 use std::error::Error;
 use std::io;
 use std::pin::Pin;

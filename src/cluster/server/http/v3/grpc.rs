@@ -1,4 +1,5 @@
 //! gRPC: a call as a request and a response of HTTP/2.
+
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 

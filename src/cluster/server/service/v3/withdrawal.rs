@@ -22,6 +22,7 @@
 //!
 //! Each deletion is conditional on the key's `mod_revision`, so it fails if another request has
 //! written the key in the meantime.
+
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
 //! Renders the latest keys in the hook service. It retries after host failures, reports slow renderings, and cancels stale ones.
+
 use std::future::pending;
 use std::rc::Rc;
 use std::sync::Arc;

@@ -96,6 +96,14 @@ mod tests {
         "1\r\n0\r\n0;x\r\n\r\n",
     ];
 
+    #[test]
+    fn no_request_follows_a_bare_lf_in_the_trailer() {
+        let bytes = b"0\r\nOne: 1\n\nTwo: 2\r\n\r\nGET / HTTP/1.1\r\n\r\n";
+        let mut chunks = Chunks::new();
+        assert_eq!(chunks.skip(bytes), bytes.len());
+        assert!(!chunks.has_ended());
+    }
+
     proptest! {
         #[test]
         fn a_body_ends_where_the_next_request_begins(body in 0..BODIES.len(), step in 1_usize..40) {

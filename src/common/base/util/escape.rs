@@ -1,4 +1,4 @@
-//! The escaping of text that may be printed on a terminal.
+//! The escaping of control characters and of bytes that are no text.
 
 use std::borrow::Cow;
 
@@ -20,6 +20,32 @@ pub fn escape_controls(text: &str) -> Cow<'_, str> {
         }
     }
     Cow::Owned(escaped)
+}
+
+/// Writes each byte as `\xNN`.
+pub fn escape_bytes(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("\\x{byte:02x}")).collect()
+}
+
+/// Quotes bytes as Go's `%q` does.
+pub fn quote_go(bytes: &[u8]) -> String {
+    let mut quoted = String::from('"');
+    for chunk in bytes.utf8_chunks() {
+        for c in chunk.valid().chars() {
+            let code = u32::from(c);
+            match c {
+                '"' | '\\' => quoted.extend(['\\', c]),
+                '\x07'..='\r' => quoted.extend(['\\', char::from(b"abtnvfr"[code as usize - 7])]),
+                ' '..='~' => quoted.push(c),
+                _ if c.is_ascii() => quoted += &format!("\\x{code:02x}"),
+                _ if is_printable(c) => quoted.push(c),
+                ..='\u{ffff}' => quoted += &format!("\\u{code:04x}"),
+                _ => quoted += &format!("\\U{code:08x}"),
+            }
+        }
+        quoted += &escape_bytes(chunk.invalid());
+    }
+    quoted + "\""
 }
 
 /// Returns whether Go's `%q` and Python's `repr` count `letter` as printable, and so need no code for it.

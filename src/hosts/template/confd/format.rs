@@ -4,7 +4,7 @@ use data_encoding::{HEXLOWER, HEXUPPER};
 use minijinja::Error;
 use minijinja::value::{Value, ValueKind};
 
-use oxetcd_base::util::escape::is_printable;
+use oxetcd_base::util::escape::quote_go;
 
 use super::value::{Pair, as_float, entries, integer, is_nil, mismatch, text};
 use crate::text::{check_size, invalid};
@@ -186,7 +186,7 @@ impl<'f> Verb<'f> {
                 .chars()
                 .take(self.precision.unwrap_or(usize::MAX))
                 .collect(),
-            ('q', _) => quote(text(value)?),
+            ('q', _) => quote_go(text(value)?.as_bytes()),
             ('t', _) if value.kind() == ValueKind::Bool => show(value)?,
             ('t', _) => return Err(mismatch("a boolean", value)),
             ('f', _) => {
@@ -232,22 +232,4 @@ impl<'f> Verb<'f> {
             (_, digits) => format!("{sign}{size:0digits$}"),
         }
     }
-}
-
-/// Quotes `text` as a Go string literal.
-fn quote(text: &str) -> String {
-    let escape = |letter: char| {
-        if let Some(at) = "\x07\x08\t\n\x0b\x0c\r\"\\".find(letter) {
-            return format!("\\{}", &"abtnvfr\"\\"[at..=at]);
-        }
-        match u32::from(letter) {
-            0x20..0x7f => letter.to_string(),
-            code @ ..0x80 => format!("\\x{code:02x}"),
-            _ if is_printable(letter) => letter.to_string(),
-            code @ ..0x1_0000 => format!("\\u{code:04x}"),
-            code => format!("\\U{code:08x}"),
-        }
-    };
-
-    format!("\"{}\"", text.chars().map(escape).collect::<String>())
 }

@@ -6,13 +6,13 @@ use std::path::Path;
 
 use serde_json::json;
 
+use oxetcd_base::util::escape::quote_go;
 use oxetcd_base::util::plural::counted;
 use oxetcd_base::util::size::format_bytes;
 use oxetcd_lifecycle::backup::Backup;
 use oxetcd_lifecycle::upstream::etcd3::{self, Origin};
 use oxetcd_system::host::stderr;
 
-use crate::frame::notation::quote;
 use crate::frame::terminal::table;
 use crate::{Exit, Output};
 
@@ -86,7 +86,7 @@ pub(super) fn warn_of_defects(origin: &Origin) {
 }
 
 fn to_list(names: impl Iterator<Item = impl AsRef<[u8]>>) -> String {
-    let quoted: Vec<String> = names.map(|name| quote(name.as_ref())).collect();
+    let quoted: Vec<String> = names.map(|name| quote_go(name.as_ref())).collect();
     quoted.join(", ")
 }
 

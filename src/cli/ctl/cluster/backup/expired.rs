@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 use clap::{Arg, ArgMatches};
 use serde_json::{Value, json};
 
+use oxetcd_base::util::escape::quote_go;
 use oxetcd_base::util::lossy::lossy;
 use oxetcd_base::util::plural::counted;
 use oxetcd_lifecycle::backup::{Backup, expiry};
@@ -14,7 +15,6 @@ use oxetcd_system::host::stderr;
 
 use crate::frame::args;
 use crate::frame::dash::is_dash;
-use crate::frame::notation::quote;
 
 /// The number of keys that a message names for each keyspace.
 const KEYS_SHOWN: usize = 20;
@@ -123,7 +123,7 @@ fn read_file_age(file: &Path, now: SystemTime) -> Option<Duration> {
 fn format_keys(keyspace: &str, keys: &[Vec<u8>]) -> String {
     let mut text = String::new();
     for key in keys.iter().take(KEYS_SHOWN) {
-        text += &format!("\n  {keyspace} {}", quote(key));
+        text += &format!("\n  {keyspace} {}", quote_go(key));
     }
     if keys.len() > KEYS_SHOWN {
         text += &format!("\n  {keyspace} and {} more", keys.len() - KEYS_SHOWN);

@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use similar::TextDiff;
 
+use oxetcd_base::util::escape::escape_bytes;
 use oxetcd_base::util::plural::counted;
 use oxetcd_fleet::report::is_control;
-
-use super::output::escape_bytes;
 
 /// The time after which a longer diff is good enough: finding the shortest one takes quadratic time.
 const DIFF_TIMEOUT: Duration = Duration::from_secs(1);

@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal, Write};
 
 use serde::Serialize;
 
-use oxetcd_base::util::escape::escape_controls;
+use oxetcd_base::util::escape::{escape_bytes, escape_controls};
 use oxetcd_client::{Answer, Event, EventValues};
 use oxetcd_system::host::client_name::{adapt_help, adapt_message};
 
@@ -122,11 +122,6 @@ pub(crate) fn print_bytes(bytes: &[u8]) -> io::Result<()> {
         stdout.write_all(bytes)?
     }
     stdout.flush()
-}
-
-/// Writes each byte as `\xNN`.
-pub(crate) fn escape_bytes(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("\\x{byte:02x}")).collect()
 }
 
 /// Writes the lines that the extended format has before the value.

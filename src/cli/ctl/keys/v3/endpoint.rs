@@ -10,6 +10,7 @@ use oxetcd_base::proto::{
     AlarmRequest, DefragmentRequest, HashKVRequest, HashKVResponse, MemberListRequest,
     MoveLeaderRequest, RangeRequest, StatusRequest, StatusResponse,
 };
+use oxetcd_base::util::escape::quote_go;
 use oxetcd_client::Client;
 use oxetcd_client::v3::Call;
 use oxetcd_system::host::stderr;
@@ -22,7 +23,6 @@ use super::{Context, Outcome, alarm, describe, member, number_arg, read_number, 
 use crate::frame::args;
 use crate::frame::client_config::{normalize_endpoint, parse_endpoint};
 use crate::frame::host_access::HostAccess;
-use crate::frame::notation::quote;
 use crate::frame::session::Session;
 use crate::frame::terminal::output;
 use crate::{Exit, PORT};
@@ -242,7 +242,7 @@ async fn check_health(context: &Context, endpoints: &[Endpoint]) -> (Report, Out
                 "{name} is unhealthy: failed to commit proposal: {error}"
             ));
         }
-        fields += &field("Endpoint", quote(name.as_bytes()));
+        fields += &field("Endpoint", quote_go(name.as_bytes()));
         fields.extend([
             field("Health", health),
             field("Took", took),
@@ -309,7 +309,7 @@ fn report_status(all: &[(&str, StatusResponse)]) -> Report {
         ]);
         fields.extend([
             header_fields(header),
-            field("Version", quote(status.version.as_bytes())),
+            field("Version", quote_go(status.version.as_bytes())),
             field("DBSize", status.db_size),
             field("Leader", status.leader),
             field("IsLearner", status.is_learner),
@@ -317,7 +317,7 @@ fn report_status(all: &[(&str, StatusResponse)]) -> Report {
             field("RaftTerm", status.raft_term),
             field("RaftAppliedIndex", status.raft_applied_index),
             field("Errors", format_args!("[{}]", status.errors.join(" "))),
-            field("Endpoint", quote(name.as_bytes())) + "\n",
+            field("Endpoint", quote_go(name.as_bytes())) + "\n",
         ]);
         let downgrade = status.downgrade_info.as_ref().map(|info| {
             Object::default()
@@ -368,7 +368,7 @@ fn report_hashes(all: &[(&str, HashKVResponse)]) -> Report {
         rows.push([String::from(*name), response.hash.to_string()]);
         fields.extend([
             header_fields(header),
-            field("Endpoint", quote(name.as_bytes())),
+            field("Endpoint", quote_go(name.as_bytes())),
             field("Hash", response.hash) + "\n",
         ]);
         let object = Object::with_header(header)

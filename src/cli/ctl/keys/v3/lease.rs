@@ -9,6 +9,7 @@ use oxetcd_base::proto::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseLeasesRequest, LeaseRevokeRequest,
     LeaseTimeToLiveRequest, ResponseHeader,
 };
+use oxetcd_base::util::escape::quote_go;
 use oxetcd_client::Client;
 use oxetcd_system::host::stderr;
 
@@ -20,7 +21,6 @@ use super::report::Report;
 use super::{Context, Outcome, describe, format_lease, parse_lease, read_number, subcommand};
 use crate::Exit;
 use crate::frame::args;
-use crate::frame::notation::quote;
 use crate::frame::terminal::output;
 
 /// The delay after a failed renewal.
@@ -140,7 +140,7 @@ async fn read_ttl(client: &Client, id: i64, keys: bool) -> Outcome<Report> {
     };
 
     let mut fields = format_fields(header, lease.id, ttl) + &field("GrantedTTL", granted);
-    fields.extend(lease.keys.iter().map(|key| field("Key", quote(key))));
+    fields.extend(lease.keys.iter().map(|key| field("Key", quote_go(key))));
 
     let list = json::list(lease.keys.iter().map(|key| json::bytes(key)));
     let json = Object::from_header(header)

@@ -6,13 +6,13 @@ use oxetcd_base::proto::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
     MemberPromoteRequest, MemberRemoveRequest, MemberUpdateRequest, ResponseHeader,
 };
+use oxetcd_base::util::escape::quote_go;
 
 use super::json::{self, Object};
 use super::print::{Format, field, header_fields};
 use super::report::Report;
 use super::{Context, Outcome, describe, subcommand};
 use crate::frame::args;
-use crate::frame::notation::quote;
 
 pub(super) fn command() -> Command {
     let urls = || {
@@ -135,7 +135,7 @@ fn report_addition(response: MemberAddResponse, name: &str, urls: &str) -> Repor
             .map(move |url| format!("{name}={url}"))
     });
     let cluster = entries.collect::<Vec<_>>().join(",");
-    let [name, cluster, urls] = [name, &cluster, urls].map(|text| quote(text.as_bytes()));
+    let [name, cluster, urls] = [name, &cluster, urls].map(|text| quote_go(text.as_bytes()));
     let json = Object::with_header(header)
         .field("member", to_object(&added))
         .optional("members", to_json(&response.members));
@@ -164,12 +164,12 @@ fn report_list(MemberListResponse { header, members }: &MemberListResponse) -> R
             member.is_learner.to_string(),
         ]);
         fields += &field("ID", member.id);
-        fields += &field("Name", quote(member.name.as_bytes()));
+        fields += &field("Name", quote_go(member.name.as_bytes()));
         for (name, urls) in [
             ("PeerURL", &member.peer_urls),
             ("ClientURL", &member.client_urls),
         ] {
-            fields.extend(urls.iter().map(|url| field(name, quote(url.as_bytes()))));
+            fields.extend(urls.iter().map(|url| field(name, quote_go(url.as_bytes()))));
         }
         fields += &(field("IsLearner", member.is_learner) + "\n");
     }

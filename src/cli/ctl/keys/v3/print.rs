@@ -8,13 +8,13 @@ use oxetcd_base::proto::{
     DeleteRangeResponse, Event, EventType, KeyValue, OpResponse, PutResponse, RangeResponse,
     ResponseHeader, TxnResponse, WatchResponse,
 };
+use oxetcd_base::util::escape::{escape_bytes, quote_go};
 
 use super::Outcome;
 use super::failure::{Failure, Status};
 use super::json::{self, Object};
 use crate::Output;
 use crate::frame::args;
-use crate::frame::notation::quote;
 use crate::frame::terminal::output;
 
 /// A value of `--write-out`.
@@ -107,7 +107,7 @@ impl Lines {
         for kv in kvs {
             for bytes in [&kv.key, &kv.value].into_iter().skip(omits_keys.into()) {
                 if is_hex {
-                    self.line(output::escape_bytes(bytes));
+                    self.line(escape_bytes(bytes));
                 } else {
                     self.line(bytes);
                 }
@@ -126,11 +126,11 @@ impl Lines {
     /// Adds the fields of keys, with `prefix` before each name.
     fn keys<'a>(&mut self, prefix: &str, kvs: impl IntoIterator<Item = &'a KeyValue>) {
         for kv in kvs {
-            self.field(format_args!("{prefix}Key"), quote(&kv.key));
+            self.field(format_args!("{prefix}Key"), quote_go(&kv.key));
             self.field(format_args!("{prefix}CreateRevision"), kv.create_revision);
             self.field(format_args!("{prefix}ModRevision"), kv.mod_revision);
             self.field(format_args!("{prefix}Version"), kv.version);
-            self.field(format_args!("{prefix}Value"), quote(&kv.value));
+            self.field(format_args!("{prefix}Value"), quote_go(&kv.value));
             self.field(format_args!("{prefix}Lease"), kv.lease);
         }
     }

@@ -6,6 +6,7 @@ use oxetcd_base::proto::{
     AuthRoleAddRequest, AuthRoleDeleteRequest, AuthRoleGetRequest, AuthRoleGrantPermissionRequest,
     AuthRoleListRequest, AuthRoleRevokePermissionRequest, Permission, PermissionType,
 };
+use oxetcd_base::util::escape::quote_go;
 use oxetcd_client::Client;
 use oxetcd_client::v3::prefix_end;
 
@@ -14,7 +15,6 @@ use super::print::{field, header_fields};
 use super::report::Report;
 use super::{Context, Outcome, ZERO, describe, range_args, read_bytes, read_range, subcommand};
 use crate::frame::args;
-use crate::frame::notation::quote;
 
 pub(super) fn name_arg() -> Arg {
     args::required("role", "ROLE", "Name of the role.")
@@ -120,7 +120,7 @@ pub(super) fn run(context: &Context, matches: &ArgMatches) -> Outcome {
                 let (header, roles) = (list.header.as_ref(), &list.roles);
                 let quoted = roles
                     .iter()
-                    .map(|role| format!(" {}", quote(role.as_bytes())));
+                    .map(|role| format!(" {}", quote_go(role.as_bytes())));
                 let fields = format!(
                     "{}\"Roles\" :{}\n",
                     header_fields(header),
@@ -165,8 +165,8 @@ pub(super) async fn read(client: &Client, role: String) -> Outcome<Report> {
         let kind = kind.and_then(|kind| PermissionType::NAMES.get(kind));
         fields.extend([
             field("PermType", format_args!(" {}", kind.unwrap_or(&"UNKNOWN"))),
-            field("Key", quote(&one.key)),
-            field("RangeEnd", quote(&one.range_end)),
+            field("Key", quote_go(&one.key)),
+            field("RangeEnd", quote_go(&one.range_end)),
         ]);
     }
     let objects = permissions.iter().map(|one| {

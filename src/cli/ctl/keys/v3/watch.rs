@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use clap::{ArgMatches, Command};
 
 use oxetcd_base::proto::{WatchCreateRequest, WatchResponse};
+use oxetcd_base::util::escape::quote_go;
 use oxetcd_client::v3::{Error, Watch, WatchEvent};
 use oxetcd_system::host::program::explain_error;
 use oxetcd_system::host::stderr;
@@ -15,7 +16,6 @@ use super::print::event_type;
 use super::{Context, Outcome, bytes_arg, number_arg, range_args, read_number, read_range};
 use crate::Exit;
 use crate::frame::args;
-use crate::frame::notation::quote;
 use crate::frame::terminal::output;
 
 pub(super) fn command() -> Command {
@@ -114,9 +114,12 @@ async fn run_for_events(
             .command(program)
             .args(arguments)
             .env("ETCD_WATCH_REVISION", revision.to_string())
-            .env("ETCD_WATCH_EVENT_TYPE", quote(event_type(event).as_bytes()))
-            .env("ETCD_WATCH_KEY", quote(&kv.key))
-            .env("ETCD_WATCH_VALUE", quote(&kv.value))
+            .env(
+                "ETCD_WATCH_EVENT_TYPE",
+                quote_go(event_type(event).as_bytes()),
+            )
+            .env("ETCD_WATCH_KEY", quote_go(&kv.key))
+            .env("ETCD_WATCH_VALUE", quote_go(&kv.value))
             .stdin(std::process::Stdio::null())
             .status()
             .await

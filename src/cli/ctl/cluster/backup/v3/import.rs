@@ -8,6 +8,7 @@ use serde::Serialize;
 use tonic::Code;
 
 use oxetcd_base::proto::{LeaseGrantRequest, LeaseRevokeRequest, RangeRequest};
+use oxetcd_base::util::escape::quote_go;
 use oxetcd_base::util::plural::counted;
 use oxetcd_client::Client;
 use oxetcd_client::v3::{Error, prefix_end};
@@ -20,7 +21,7 @@ use super::{Key, Keyspace, LEASE_CALLS_MAX, Lease, LeaseId};
 use crate::Exit;
 use crate::cluster::backup::dump::time_left;
 use crate::cluster::backup::retry::retry;
-use crate::frame::notation::{ZERO, format_lease, quote};
+use crate::frame::notation::{ZERO, format_lease};
 use crate::frame::terminal::progress::Progress;
 
 /// The limits of one transaction: etcd's default number of operations, and a size well below its 1.5 MiB.
@@ -105,7 +106,7 @@ fn warn_of_guesses(queues: &[&[u8]]) {
     let mut names: Vec<String> = queues
         .iter()
         .take(QUEUES_SHOWN)
-        .map(|name| quote(name))
+        .map(|name| quote_go(name))
         .collect();
     if queues.len() > QUEUES_SHOWN {
         names.push(format!("and {} more", queues.len() - QUEUES_SHOWN));
@@ -167,7 +168,7 @@ async fn write_all(
     batches.reverse();
     while let Some(batch) = batches.pop() {
         let mut report = |key: &Key, reason: &dyn std::fmt::Display| {
-            let key = quote(&key.key.0);
+            let key = quote_go(&key.key.0);
             tally.refused.push(format!("{key}: {reason}"));
         };
         match (put(client, batch).await, batch) {
@@ -248,7 +249,7 @@ async fn report_ties(client: &Client, queues: &[&[u8]], tally: &mut Tally) -> Re
             tally.refused.push(format!(
                 "{}: keys of this lock or election share a create revision, so it may have several holders; delete them, \
                  and repeat the import",
-                quote(queue)
+                quote_go(queue)
             ));
         }
     }

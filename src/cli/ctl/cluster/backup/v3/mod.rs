@@ -21,11 +21,12 @@ use serde::de::value::MapAccessDeserializer;
 use serde::de::{Error as _, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use oxetcd_base::util::escape::quote_go;
 use oxetcd_lifecycle::backup::Backup;
 
 use self::order::Order;
 use crate::frame::args;
-use crate::frame::notation::{format_lease, parse_lease, quote};
+use crate::frame::notation::{format_lease, parse_lease};
 
 /// The number of concurrent requests about leases.
 const LEASE_CALLS_MAX: usize = 32;
@@ -161,7 +162,7 @@ impl Keyspace {
                 return Err(String::from("a v3 key is empty"));
             }
             if let Some(LeaseId(id)) = lease.filter(|id| !listed.contains(id)) {
-                let (key, id) = (quote(&key.0), format_lease(id));
+                let (key, id) = (quote_go(&key.0), format_lease(id));
                 return Err(format!(
                     "the v3 key {key} has the lease {id}, which the file does not list"
                 ));

@@ -10,18 +10,26 @@ use tracing::warn;
 /// The interval at which memory is returned.
 const INTERVAL: Duration = Duration::from_secs(10);
 
-/// The allocator's default time for which it keeps freed memory for reuse, in milliseconds.
-const PURGE_DELAY_MS: c_long = 1000;
-
-/// Makes the allocator return freed memory at once, until [`end_start`]. A start moves the log's entries
-/// into the store, and the allocator does not reuse their memory for that, so it would hold the data twice.
-pub(crate) fn begin_start() {
-    mimalloc::option_set(mi_option_purge_delay, 0);
+/// A guard that makes the allocator return freed memory at once.
+///
+/// A start moves the log's entries into the store, and the allocator does not reuse their memory for that, so
+/// it would hold the data twice. Dropping the guard restores the delay, which spares requests most page faults.
+pub(crate) struct ImmediatePurge {
+    previous_delay_ms: c_long,
 }
 
-/// Lets the allocator keep freed memory for a while, which spares requests most page faults.
-pub(crate) fn end_start() {
-    mimalloc::option_set(mi_option_purge_delay, PURGE_DELAY_MS);
+impl ImmediatePurge {
+    pub(crate) fn begin() -> Self {
+        let previous_delay_ms = mimalloc::option_get(mi_option_purge_delay);
+        mimalloc::option_set(mi_option_purge_delay, 0);
+        Self { previous_delay_ms }
+    }
+}
+
+impl Drop for ImmediatePurge {
+    fn drop(&mut self) {
+        mimalloc::option_set(mi_option_purge_delay, self.previous_delay_ms);
+    }
 }
 
 /// Spawns a thread that returns freed memory. By itself, the allocator does so only while it is used, so a

@@ -21,6 +21,7 @@ use oxetcd_system::host::systemd::{self, FOLLOWER, LEADER, Sockets};
 use oxetcd_system::host::{Failure, signals};
 
 use crate::http::proxy::Route;
+use crate::memory::ImmediatePurge;
 use crate::server::proxy::{self, Proxy};
 use crate::server::tls::{Fingerprint, fingerprint};
 use crate::server::{Condition, Server, Tls, other_etcd};
@@ -193,6 +194,7 @@ impl Service {
         Ok(if config.proxy.is_some() {
             Self::Proxy(Box::new(Proxy::bind(config, sockets).await?))
         } else {
+            let _purge = ImmediatePurge::begin();
             Self::Server(Box::new(Server::start(config, sockets).await?))
         })
     }
@@ -268,7 +270,6 @@ async fn supervise(
     if reload.current.ready == Ready::Quorum {
         wait_for_leader(&condition, &reload.tls).await;
     }
-    crate::memory::end_start();
 
     let mut reported = condition.status(&reload.tls);
     let mut reported_at = Instant::now();

@@ -55,7 +55,6 @@ pub fn main() -> ExitCode {
         Ok(Action::Run { config, notes }) => {
             let logging = Logging::start(config.verbosity);
             logging.set_level(config.verbosity, config.etcd3.log_level);
-            crate::memory::begin_start();
             crate::memory::spawn_purge_thread();
             for note in notes {
                 tracing::warn!("{note}");

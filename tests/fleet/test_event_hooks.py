@@ -4,6 +4,7 @@ import json
 import os
 import signal
 import subprocess
+import urllib.request
 
 import pytest
 from fixture.fleet import Fleet, request, write_private
@@ -149,6 +150,59 @@ def test_a_requested_retry_does_not_repeat_a_deletion_that_the_watch_delivers(st
     wait_for(lambda: "set last" in read_handled(host), "the hook has handled a later change")
     host.wait_for("up to date", None)
     assert sorted(read_handled(host)) == [*(f"delete {name}" for name in names), "set last"]
+
+
+@pytest.mark.parametrize("cause", ["hook retry", "restart"])
+@pytest.mark.parametrize(("server", "has_deletions"), [("oxetcd", False), ("etcd", True)], ids=["oxetcd", "etcd"])
+def test_a_retry_runs_the_command_once_for_each_failed_v2_key(programs, processes, start_cluster, server, has_deletions, cause):
+    options = {"is_upstream": True, "options": ["--enable-v2"]} if server == "etcd" else {}
+    member = start_cluster(size=1, election_ms=None, **options).members[0]
+    host = HookHost(programs, processes, "h", member.client_url)
+
+    def send(method, name, query=""):
+        sent = urllib.request.Request(f"{member.client_url}/v2/keys/config/app/{name}?{query}", method=method)
+        urllib.request.urlopen(sent, timeout=TIMEOUT).close()
+
+    host.put("0", "gone")
+    host.configure(command=COMMAND, **EVENT_HOOK).start().wait_for("up to date", None)
+    written = [f"written{number}" for number in range(10)]
+    deleted = [f"deleted{number}" for number in range(10)] if has_deletions else []
+    gone = ["gone"] if has_deletions else []
+    flags = [host.flag(f"fail-{name}") for name in [*written, *deleted, *gone, "refreshed"]]
+    for name in [*written, *deleted, "refreshed"]:
+        send("PUT", name, "value=1&ttl=600")
+    for name in gone:
+        send("DELETE", name)
+    wait_for(lambda: host.read_log().count("giving up") == len(flags), "the retries end", timeout=RETRIES_TIMEOUT)
+
+    # The hook later finds these changes and the reason for its retry at the same time.
+    if cause == "restart":
+        host.process.terminate()
+        host.process.wait(TIMEOUT)
+    else:
+        host.process.send_signal(signal.SIGSTOP)
+    for name in written:
+        send("PUT", name, "value=2&ttl=600")
+    for name in deleted:
+        send("DELETE", name)
+    send("PUT", "refreshed", "refresh=true&prevExist=true&ttl=600")
+    for flag in flags:
+        flag.unlink()
+
+    if cause == "restart":
+        host.start()
+    else:
+        host.hook("retry", "app")
+        host.process.send_signal(signal.SIGCONT)
+
+    # No event follows for these keys, so only the retry can handle them.
+    retried = {"set refreshed", *(f"delete {name}" for name in gone)}
+    wait_for(lambda: retried <= set(read_handled(host)), "the unchanged keys are retried")
+    host.put("1", "last")
+    wait_for(lambda: "set last" in read_handled(host), "the hook has handled a later change")
+    host.wait_for("up to date", None)
+    changes = [*(f"set {name}" for name in written), *(f"delete {name}" for name in deleted)]
+    assert sorted(read_handled(host)) == sorted([*changes, *retried, "set last"])
 
 
 @pytest.mark.parametrize("api", ["v2", "v3"])

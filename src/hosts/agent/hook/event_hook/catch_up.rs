@@ -32,6 +32,12 @@ const HISTORY_TIMEOUT: Duration = Duration::from_secs(10);
 /// the events that it was about to read.
 const ATTEMPTS_MAX: usize = 6;
 
+/// The time without an event after which upstream etcd is assumed to have sent all of its history.
+const QUIET_AFTER: Duration = Duration::from_secs(1);
+
+/// The number of past events to ask upstream etcd for. It keeps 1,000, and new writes evict the oldest.
+const UPSTREAM_EVENTS_MAX: u64 = 900;
+
 /// The keys and events that an event hook reads to find the changes that its watch has missed.
 pub(super) struct CatchUp {
     pub(super) listing: Listing,
@@ -158,7 +164,7 @@ async fn read_keys_ahead(
     Ok(keys)
 }
 
-/// Lists the hook's keys while its watch goes on, and exempts those whose deletion the watch will
+/// Lists the hook's keys while its watch goes on, and exempts those whose change the watch will
 /// still deliver. The caller can then find the changes that have failed, or that the watch has missed
 /// because the hook lacked read permission.
 pub(super) async fn audit(
@@ -172,7 +178,11 @@ pub(super) async fn audit(
     let mut deleted: Vec<String> = listing.missing(known).cloned().collect();
     // The watch skips a change that has failed out of order, so that change is no reason to exempt a key.
     deleted.retain(|key| !ledger.has_failed_since(key, handled + 1));
-    if deleted.is_empty() || !is_same_store(client, ledger, &listing) {
+
+    // Only the events tell a failed deletion from a later one, and a refresh of a TTL from a write.
+    let has_unclear_failure = deleted.iter().any(|key| ledger.has_failed(key))
+        || listing.has_renewed_failure(known, handled);
+    if deleted.is_empty() && !has_unclear_failure || !is_same_store(client, ledger, &listing) {
         return Ok(listing);
     }
 
@@ -191,20 +201,27 @@ pub(super) async fn audit(
             listing.exempt.extend(deleted);
             return Ok(listing);
         }
-    } else if let Ok(Some(mut events)) =
-        read_history(client, subject, handled + 1, listing.index).await
+    } else if let Ok(Some(events)) = read_history(client, subject, handled + 1, listing.index).await
     {
-        events.retain(|item| !ledger.has_failed_since(&item.change.event.node.key, item.position));
-        listing.exempt_changed(known, handled + 1, &events);
+        exempt_upcoming(&mut listing, ledger, events);
         return Ok(listing);
+    } else if has_unclear_failure {
+        let events = read_until_quiet(client, subject, handled + 1, listing.index).await;
+        exempt_upcoming(&mut listing, ledger, events);
     }
 
-    // The history could not be read, so leave the deleted keys to the watch, or to the reread of all
+    // The whole history is unknown, so leave the deleted keys to the watch, or to the reread of all
     // keys if the watch fails too. Do not leave a failed key to them: the change that failed may be
     // its deletion, which no watch repeats.
     deleted.retain(|key| !ledger.has_failed(key));
     listing.exempt.extend(deleted);
     Ok(listing)
+}
+
+/// Exempts the keys for which the watch will deliver one of these v2 `events`.
+fn exempt_upcoming(listing: &mut Listing, ledger: &Ledger, mut events: Vec<Item>) {
+    events.retain(|item| !ledger.has_failed_since(&item.change.event.node.key, item.position));
+    listing.exempt_changed(ledger.known(), ledger.handled() + 1, &events);
 }
 
 fn is_same_store(client: &Client, ledger: &Ledger, listing: &Listing) -> bool {
@@ -294,4 +311,32 @@ async fn read_history(
     };
 
     timeout(HISTORY_TIMEOUT, reading).await.unwrap_or(Ok(None))
+}
+
+/// Reads the recent v2 events from `since` up to `until`, from a server that does not signal their end.
+/// The result may lack some of them.
+async fn read_until_quiet(
+    client: &Arc<Client>,
+    subject: &Subject,
+    since: u64,
+    until: u64,
+) -> Vec<Item> {
+    let mut next = since.max(until.saturating_sub(UPSTREAM_EVENTS_MAX));
+    let mut watch = Watch::start_exact(Arc::clone(client), watch::to_v2(subject, Some(next)));
+    let mut events = Vec::new();
+
+    while next <= until
+        && let Ok(Ok(event)) = timeout(QUIET_AFTER, watch.next()).await
+    {
+        match event {
+            WatchEvent::Change(change) => {
+                let index = change.event.node.modified_index;
+                events.extend((index <= until).then(|| Item::new(index, change)));
+                next = index.saturating_add(1);
+            }
+            WatchEvent::Established { .. } => {}
+            WatchEvent::Progress { .. } | WatchEvent::Lost { .. } => break,
+        }
+    }
+    events
 }

@@ -170,10 +170,19 @@ impl Listing {
         known.keys().filter(is_missing)
     }
 
+    /// Returns whether a key whose last change has failed was given a TTL after index `handled`, by
+    /// a write or by a refresh.
+    pub(super) fn has_renewed_failure(&self, known: &KnownKeys, handled: u64) -> bool {
+        let failed = known.iter().filter(|(_, version)| version.has_failed());
+        failed
+            .filter_map(|(key, _)| self.nodes.get(key))
+            .any(|listed| listed.node.ttl.is_some() && listed.node.modified_index > handled)
+    }
+
     /// Excludes the keys that `events` affect from the search for missed changes, so that the hook
     /// does not handle those changes twice.
     ///
-    /// `events` must hold every v2 event from index `since` on.
+    /// `events` are the v2 events from index `since` on.
     pub(super) fn exempt_changed(&mut self, known: &KnownKeys, since: u64, events: &[Item]) {
         let mut changed = BTreeSet::new();
         let mut removed = BTreeSet::new();
@@ -191,9 +200,11 @@ impl Listing {
         };
 
         // Exclude new directories too. They can be absent from `events`, because v2 creates a key's
-        // parent directories without an event.
+        // parent directories without an event. A failed one may only have had its TTL refreshed.
         let nodes = self.nodes.values().map(|listed| &listed.node);
-        let created = nodes.filter(|node| node.dir && node.modified_index >= since);
+        let created = nodes
+            .filter(|node| node.dir && node.modified_index >= since)
+            .filter(|node| !known.get(&node.key).is_some_and(Version::has_failed));
         self.exempt.extend(created.map(|node| node.key.clone()));
         self.exempt
             .extend(known.keys().filter(is_below_removed).cloned());

@@ -431,6 +431,56 @@ def test_a_key_that_becomes_permanent_in_a_halted_change_keeps_its_value_in_forc
     remove_primary(rollout.admin, key="standby")
 
 
+@pytest.mark.parametrize("restart", ["after", "during", "with hook write"])
+def test_a_key_that_becomes_permanent_keeps_its_value_in_force_across_a_restart(rollout, restart):
+    start(rollout, template=TEMPLATE + "{{ get('/config/app/standby', '') }}")
+    for name in "n1", "n2":
+        put_primary(rollout.admin, name)
+        for host in rollout.hosts:
+            host.wait_for("up to date", f"first\n{name}")
+
+    host = rollout.hosts[-1]
+    if restart != "after":
+        host.kill()
+    rollout.admin.put("dead", name="primary")
+    rollout.wait_for_halt()
+    if restart == "after":
+        wait_for(lambda: host.read_status().get("status") in ("halted", "rolled back"), "the host has seen the change")
+        host.kill()
+
+    put_primary(rollout.admin, "+n3", key="standby")
+    try:
+        if restart == "with hook write":
+            host.hook("write", "app", "--dir", host.hook_file.parent, "--wait", "5")
+            assert host.read() == "first\nn2+n3"
+
+        host.start()
+        wait_for(lambda: list_primaries(host)[-1].endswith("+n3"), "the host adds the standby")
+        assert host.read() == "first\nn2+n3"
+    finally:
+        remove_primary(rollout.admin, key="standby")
+
+
+def test_a_key_that_becomes_permanent_during_a_restart_brings_no_former_primary_back(rollout):
+    start(rollout)
+    host = rollout.hosts[-1]
+    put_primary(rollout.admin, "n1")
+    host.wait_for("up to date", "first\nn1")
+
+    # The host stops before the new primary has passed there.
+    hold, runs = host.flag("hold-first"), host.count("begins", "first")
+    put_primary(rollout.admin, "n2")
+    host.wait_for_count("begins", "first", runs + 1)
+    host.kill()
+    hold.unlink()
+
+    rollout.admin.put("dead", name="primary")
+    rollout.wait_for_halt()
+    runs = host.count("serves", "first")
+    host.start().wait_for_count("serves", "first", runs + 1)
+    assert host.read() != "first\nn1"
+
+
 def send_step(rollout, hook, step):
     """Send a step of another hook on the member."""
     body = {"api": "v2", "key": "/config/other", "hook": hook, "seen": 0, "atOnce": 1, "recursive": True, "step": step}

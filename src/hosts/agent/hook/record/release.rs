@@ -2,10 +2,11 @@
 //!
 //! A hook with an implied guard renders that release again with the present expiring keys, both to
 //! follow those keys while a newer release is held back, and for a rollback. Once the hook has seen
-//! an expiring key, the permanent keys are saved in the file `NAME.release`. The templates are always
-//! in the state file, because no history of the cluster has them.
+//! an expiring key, the permanent keys are saved in the file `NAME.release`. So are the expiring keys,
+//! because one that is made permanent keeps its value in force until that change passes here. The
+//! templates are always in the state file, because no history of the cluster has them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 
+use oxetcd_base::api::Api;
 use oxetcd_base::util::digest::digest;
 use oxetcd_hookfile::schema::template::TemplateText;
 use oxetcd_template::watched::tree::Tree;
@@ -34,6 +36,8 @@ pub(crate) struct Release {
     pub(crate) tree: Tree,
     /// The keys that were rendered instead of `tree`, if it was combined with newer expiring keys.
     pub(crate) refreshed: Option<Arc<Tree>>,
+    /// The expiring keys in `refreshed` that a newer release has made permanent.
+    pub(crate) held: BTreeSet<String>,
     /// The text of each template that is part of a local hook, by its destination.
     pub(crate) templates: BTreeMap<PathBuf, String>,
 }
@@ -45,6 +49,12 @@ struct SavedRelease {
     digests: InputDigests,
     /// The values of the permanent keys, in base64.
     keys: BTreeMap<String, String>,
+    /// The values of the expiring keys, in base64.
+    #[serde(default)]
+    expiring: BTreeMap<String, String>,
+    /// The keys in `expiring` that a newer release has made permanent.
+    #[serde(default)]
+    held: BTreeSet<String>,
 }
 
 impl Release {
@@ -71,6 +81,7 @@ impl Release {
             },
             tree: tree.clone(),
             refreshed: None,
+            held: BTreeSet::new(),
             templates,
         }
     }
@@ -80,19 +91,36 @@ impl Release {
         self.refreshed.as_deref().unwrap_or(&self.tree)
     }
 
-    /// Reads the saved keys, if they are those of the release with these `digests`.
-    pub(crate) fn load_keys(plan: &StatePlan, digests: &InputDigests) -> Option<Tree> {
-        let saved: SavedRelease = saved_file::peek(&plan.release_path())?;
+    /// Reads the saved release, if it is the one with these `digests`.
+    pub(crate) fn load(
+        plan: &StatePlan,
+        digests: &InputDigests,
+        templates: &BTreeMap<PathBuf, String>,
+    ) -> Option<Self> {
+        let mut saved: SavedRelease = saved_file::peek(&plan.release_path())?;
         if !saved.digests.has_release_of(digests) {
             return None;
         }
 
-        let mut tree = Tree::empty("/", plan.subject.api, 0);
-        for (key, value) in &saved.keys {
-            let value = STANDARD.decode(value).ok()?;
-            tree.assume(key, Some(&value), &mut Warnings::default());
+        // If the files have got other expiring keys since, a saved value may name a former primary.
+        // A held key has no newer value.
+        if saved.digests.expiring != digests.expiring {
+            saved.expiring.retain(|key, _| saved.held.contains(key));
         }
-        Some(tree)
+
+        let api = plan.subject.api;
+        let values = decode_keys(api, &saved.expiring)?;
+        let keys = saved.expiring.into_keys().collect();
+        let mut expiring = Tree::empty("/", api, 0);
+        expiring.keep(&values, &keys, &mut Warnings::default());
+
+        Some(Self {
+            digests: digests.clone(),
+            tree: decode_keys(api, &saved.keys)?,
+            refreshed: Some(Arc::new(expiring)),
+            held: saved.held,
+            templates: templates.clone(),
+        })
     }
 
     /// Saves the keys of this release, unless the hook has a file whose content must stay off the disk.
@@ -101,14 +129,16 @@ impl Release {
             return Ok(());
         }
 
-        let keys = self.tree.list_permanent_keys().filter_map(|key| {
-            let value = self.tree.find(key)?.bytes()?;
-            Some((key.to_owned(), STANDARD.encode(value)))
-        });
+        let rendered = self.rendered_keys();
+        let mut expiring = rendered.list_keys();
+        expiring.retain(|key| !rendered.is_permanent(key));
+
         let saved = SavedRelease {
             format: FORMAT,
             digests: self.digests.clone(),
-            keys: keys.collect(),
+            keys: encode_keys(&self.tree, self.tree.list_permanent_keys()),
+            expiring: encode_keys(rendered, expiring.into_iter()),
+            held: self.held.clone(),
         };
         saved_file::write(&plan.release_path(), &saved)
     }
@@ -147,4 +177,21 @@ impl StatePlan {
         let dests = files.map(|file| &file.dest);
         dests.filter(|dest| backup::locate(self, dest).is_none())
     }
+}
+
+fn encode_keys<'k>(tree: &Tree, keys: impl Iterator<Item = &'k str>) -> BTreeMap<String, String> {
+    let encoded = keys.filter_map(|key| {
+        let value = tree.find(key)?.bytes()?;
+        Some((key.to_owned(), STANDARD.encode(value)))
+    });
+    encoded.collect()
+}
+
+fn decode_keys(api: Api, encoded: &BTreeMap<String, String>) -> Option<Tree> {
+    let mut tree = Tree::empty("/", api, 0);
+    for (key, value) in encoded {
+        let value = STANDARD.decode(value).ok()?;
+        tree.assume(key, Some(&value), &mut Warnings::default());
+    }
+    Some(tree)
 }

@@ -1,6 +1,7 @@
 //! Renders the release that last passed on this host with newer expiring keys, for a refresh, a rollback
 //! and `hook write`.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::hook::install::deploy::{Applier, ApplyError};
@@ -81,14 +82,26 @@ impl Applier {
 
         // Keep the items that such an edit has dropped.
         prepared.removals.is_deferred = true;
-        prepared.release = Some(Arc::new(Release {
+
+        let is_held = |key: &&str| {
+            !tree.is_permanent(key) && tree.find(key).is_some_and(|node| node.has_value())
+        };
+        let held = present_keys.list_permanent_keys().filter(is_held);
+        let refreshed = Arc::new(Release {
             digests: InputDigests {
                 expiring: present.digests.expiring.clone(),
                 ..passed
             },
+            held: held.map(String::from).collect(),
             refreshed: Some(tree),
             ..Release::clone(&release)
-        }));
+        });
+
+        // Save a held key before these files pass, because the cluster no longer has its value.
+        if refreshed.held != release.held {
+            self.save_release(Arc::clone(&refreshed)).await;
+        }
+        prepared.release = Some(refreshed);
         Ok(prepared)
     }
 
@@ -99,19 +112,19 @@ impl Applier {
         digests: &InputDigests,
     ) -> Option<Arc<Release>> {
         if self.release.is_none() {
-            let tree = match Release::load_keys(plan, digests) {
-                Some(saved) => saved,
-                None => {
-                    let wanted = digests.to_view(self.record.index);
-                    let subjects = plan.watched_subjects();
-                    let reading = read_past(&self.client, &subjects, &wanted, Expiring::Present);
-                    Box::pin(reading).await?
-                }
-            };
+            self.release = Release::load(plan, digests, &self.record.templates).map(Arc::new);
+        }
+
+        if self.release.is_none() {
+            let wanted = digests.to_view(self.record.index);
+            let subjects = plan.watched_subjects();
+            let reading = read_past(&self.client, &subjects, &wanted, Expiring::Present);
+            let tree = Box::pin(reading).await?;
             self.release = Some(Arc::new(Release {
                 digests: digests.clone(),
                 tree,
                 refreshed: None,
+                held: BTreeSet::new(),
                 templates: self.record.templates.clone(),
             }));
         }

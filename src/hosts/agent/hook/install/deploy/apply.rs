@@ -510,24 +510,22 @@ impl Applier {
 
     /// Records the release that has passed, and saves it if the hook has ever had expiring keys.
     pub(crate) async fn keep_release(&mut self, release: Arc<Release>) {
-        let known = self.record.inputs.replace(release.digests.clone());
-        let is_known = known.is_some_and(|known| known.has_release_of(&release.digests));
+        self.record.inputs = Some(release.digests.clone());
         self.record.templates.clone_from(&release.templates);
         self.release = Some(Arc::clone(&release));
 
-        let is_due = if self.plan.release_path().exists() {
-            !is_known
-        } else {
-            !release.digests.expiring.is_empty()
-        };
-        if is_due {
-            let saving = self.on_disk(move |plan, _| {
-                release
-                    .save(plan)
-                    .map_err(|error| WriteError::new(&plan.release_path(), error))
-            });
-            self.warn_on_error(saving.await);
+        if !release.digests.expiring.is_empty() || self.plan.release_path().exists() {
+            self.save_release(release).await;
         }
+    }
+
+    pub(crate) async fn save_release(&self, release: Arc<Release>) {
+        let saving = self.on_disk(move |plan, _| {
+            release
+                .save(plan)
+                .map_err(|error| WriteError::new(&plan.release_path(), error))
+        });
+        self.warn_on_error(saving.await);
     }
 
     /// Prevents a hook that uses the wrong API (v2 or v3) from overwriting another program's file

@@ -1,10 +1,11 @@
 """A halt lasts until a value changes, whatever else a host sees. Needs root."""
 
 import json
+import subprocess
 
 from fixture.fleet import Fleet, request
 from fixture.hooks import HookHost
-from fixture.processes import wait_for
+from fixture.processes import TIMEOUT, wait_for
 
 
 def read_rollout(host):
@@ -70,6 +71,20 @@ def test_only_a_value_ends_a_halt(programs, processes):
     first.wait_for("rolled back", "first")
     assert f"failed on {first.name}" in admin.ctl("rollout", "wait", "/config/app", "--timeout", "55s", status=5)
     assert first.count("begins", "bad") == 1
+
+
+def test_doctor_counts_the_hooks_in_a_halted_rollout(programs, processes):
+    _, _, hosts = start_hosts(programs, processes, "v2")
+    hosts[0].put("first")
+    for host in hosts:
+        (host.hook_file.parent / "other.yaml").write_text("{key: /config/other, command: 'true'}")
+    start_all(hosts)
+    hosts[0].put("bad")
+
+    for host in wait_for_halt(hosts):
+        command = [*host.etcdctl, "doctor", "--state-dir", host.state]
+        doctor = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT, check=False)
+        assert doctor.returncode == 5 and "this host: 1 up to date, 1 in a halted rollout" in doctor.stdout
 
 
 def test_a_directory_is_still_rolled_out(programs, processes):

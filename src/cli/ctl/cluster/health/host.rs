@@ -34,8 +34,14 @@ pub(super) async fn diagnose(
         Err(_) => Vec::new(),
     };
     let checked = statuses.map(|mut statuses| {
-        statuses.retain(|name, hook| !rollouts.explains(name, hook));
-        let (level, text, mut advice) = hooks(&statuses)?;
+        // A halt has its own finding, so only count the hooks that it explains.
+        let halted = statuses.extract_if(.., |name, hook| rollouts.explains(name, hook));
+        let halted = halted.count();
+
+        let (level, mut text, mut advice) = hooks(&statuses)?;
+        if halted > 0 {
+            text += &format!(", {halted} in a halted rollout");
+        }
         if matches!(details, HaltDetails::Shown) {
             advice += &quote_failures(state, &statuses, hosts);
         }

@@ -225,7 +225,9 @@ pub enum RetryError {
     File(PathBuf, io::Error),
     #[error("the hook {0} has no failed change to retry; see etcdctl hook status")]
     NotFailing(String),
-    #[error("the hook {0} has not rolled back; see etcdctl hook status")]
+    #[error(
+        "the hook {0} has not rolled back; see etcdctl hook status, or for a halt, etcdctl rollout status"
+    )]
     NotRolledBack(String),
     #[error(
         "the hook {0} takes turns, so its state is halted for all hosts; for its `undo` or `rollout resume` command, see etcdctl rollout status"

@@ -3,7 +3,7 @@
 use std::io;
 
 use tokio_rustls::rustls::pki_types::UnixTime;
-use tokio_rustls::rustls::{AlertDescription, CertificateError, Error};
+use tokio_rustls::rustls::{AlertDescription, CertificateError, Error, PeerIncompatible};
 
 use super::go_chain::ChainDefect;
 
@@ -121,6 +121,9 @@ fn classify(error: &Error) -> TlsError {
         Error::InvalidMessage(_) | Error::PeerMisbehaved(_) => {
             TlsError::Other("the other side sent an invalid TLS message".to_owned())
         }
+        Error::PeerIncompatible(PeerIncompatible::NoKxGroupsInCommon) => TlsError::Other(
+            "no key exchange in common with the other side; allow X25519 or P-256 there".to_owned(),
+        ),
         Error::PeerIncompatible(_) => TlsError::Other(
             "no TLS version (1.2, 1.3), cipher suite or key type in common with the other side"
                 .to_owned(),
@@ -208,7 +211,7 @@ fn classify_alert(alert: AlertDescription) -> TlsError {
         A::BadCertificate | A::AccessDenied => "it is not trusted, or not for this name".to_owned(),
         A::HandshakeFailure | A::ProtocolVersion => {
             return TlsError::Alert(String::from(
-                ": no version, cipher suite or key type in common, or it requires a client certificate",
+                ": no version, cipher suite, key exchange or key type in common, or it requires a client certificate",
             ));
         }
         A::NoApplicationProtocol => return TlsError::Alert(NO_COMMON_PROTOCOL.to_owned()),

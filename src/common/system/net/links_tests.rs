@@ -53,7 +53,10 @@ async fn an_expensive_key_exchange_is_refused() {
         .with_no_client_auth();
     client.alpn_protocols = vec![PROTOCOL.to_vec()];
     stranger.current.write().expect("no panic").client = Arc::new(client);
-    assert!(link(&stranger, &member).await.is_err());
+
+    let [_, refusal] = link(&stranger, &member).await.expect_err("refused");
+    let refusal = refusal.expect("the listener refuses").to_string();
+    assert!(refusal.contains("allow X25519 or P-256"), "{refusal}");
 }
 
 #[tokio::test]

@@ -478,7 +478,71 @@ def test_a_key_that_becomes_permanent_during_a_restart_brings_no_former_primary_
     rollout.wait_for_halt()
     runs = host.count("serves", "first")
     host.start().wait_for_count("serves", "first", runs + 1)
-    assert host.read() != "first\nn1"
+    assert host.read() == "first\nnone"
+
+
+def read_saved_release(host):
+    return json.loads((host.state / "app.release").read_text())
+
+
+def test_a_permanent_key_that_expires_again_brings_no_former_primary_back(rollout):
+    host = rollout.admin
+    host.put("first")
+    put_primary(host, "n1")
+    configure(host, template=TEMPLATE + "{{ get('/config/app/standby', '') }}").start()
+    host.wait_for("up to date", "first\nn1")
+    host.put("wrong")
+    host.wait_for("rolled back", "first\nn1")
+
+    try:
+        # With this standby, no refresh passes while the primary becomes permanent, and then expires again.
+        put_primary(host, "+dead", key="standby")
+        wait_for(lambda: host.read() == "first\nn1+dead", "the host adds the standby")
+        host.put("dead", name="primary")
+        wait_for(lambda: read_saved_release(host)["held"], "the host saves the primary")
+        put_primary(host, "n2")
+        wait_for(lambda: host.read() == "first\nn2+dead", "the host follows the failover")
+        host.kill()
+
+        put_primary(host, "+n3", key="standby")
+        host.put("dead again", name="primary")
+        host.start()
+        wait_for(lambda: list_primaries(host)[-1].endswith("+n3"), "the host replaces the standby")
+        assert host.read() == "first\nnone+n3"
+    finally:
+        remove_primary(host, key="standby")
+
+
+def test_a_failover_saves_the_keys_only_after_the_command(rollout):
+    host = rollout.admin
+    host.put("first")
+    put_primary(host, "n1")
+    configure(host).start().wait_for("up to date", "first\nn1")
+    before = read_saved_release(host)
+
+    hold, runs = host.flag("hold-first"), host.count("begins", "first")
+    put_primary(host, "n2")
+    host.wait_for_count("begins", "first", runs + 1)
+    assert read_saved_release(host) == before
+
+    hold.unlink()
+    wait_for(lambda: read_saved_release(host) != before, "the host saves the new primary")
+
+
+def test_the_saved_keys_leave_the_disk_when_a_file_moves_to_a_tmpfs(rollout):
+    host = rollout.admin
+    host.put("first")
+    put_primary(host, "n1")
+    configure(host).start().wait_for("up to date", "first\nn1")
+    assert read_saved_release(host)["expiring"]
+
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as folder:
+        if os.stat(folder).st_dev == os.stat(host.state).st_dev:
+            pytest.skip("the state directory is on the tmpfs too")
+
+        host.kill()
+        configure(host, dest=Path(folder) / "app.conf").start()
+        wait_for(lambda: not (host.state / "app.release").exists(), "the saved keys are removed")
 
 
 def send_step(rollout, hook, step):

@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use oxetcd_base::api::Api;
 use oxetcd_base::util::digest::digest;
 use oxetcd_hookfile::schema::template::TemplateText;
+use oxetcd_system::host::atomic_file::remove_if_exists;
 use oxetcd_template::watched::tree::Tree;
 use oxetcd_template::watched::v3::Warnings;
 
@@ -40,6 +41,13 @@ pub(crate) struct Release {
     pub(crate) held: BTreeSet<String>,
     /// The text of each template that is part of a local hook, by its destination.
     pub(crate) templates: BTreeMap<PathBuf, String>,
+}
+
+/// The parts of a release that tell whether its file is current.
+#[derive(PartialEq, Eq)]
+pub(crate) struct ReleaseSummary {
+    pub(crate) digests: InputDigests,
+    pub(crate) held: BTreeSet<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -91,6 +99,13 @@ impl Release {
         self.refreshed.as_deref().unwrap_or(&self.tree)
     }
 
+    pub(crate) fn summarize(&self) -> ReleaseSummary {
+        ReleaseSummary {
+            digests: self.digests.clone(),
+            held: self.held.clone(),
+        }
+    }
+
     /// Reads the saved release, if it is the one with these `digests`.
     pub(crate) fn load(
         plan: &StatePlan,
@@ -123,10 +138,11 @@ impl Release {
         })
     }
 
-    /// Saves the keys of this release, unless the hook has a file whose content must stay off the disk.
+    /// Saves the keys of this release. If the hook has a file whose content must stay off the disk,
+    /// removes the saved keys instead.
     pub(crate) fn save(&self, plan: &StatePlan) -> io::Result<()> {
         if plan.list_volatile_dests().next().is_some() {
-            return Ok(());
+            return remove_if_exists(&plan.release_path());
         }
 
         let rendered = self.rendered_keys();

@@ -33,6 +33,7 @@ impl Applier {
             return Ok(latest.clone());
         };
         if passed.has_release_of(&present.digests) {
+            self.save_pending_release(present).await;
             return Ok(latest.clone());
         }
 
@@ -97,10 +98,7 @@ impl Applier {
             ..Release::clone(&release)
         });
 
-        // Save a held key before these files pass, because the cluster no longer has its value.
-        if refreshed.held != release.held {
-            self.save_release(Arc::clone(&refreshed)).await;
-        }
+        self.save_pending_release(&refreshed).await;
         prepared.release = Some(refreshed);
         Ok(prepared)
     }

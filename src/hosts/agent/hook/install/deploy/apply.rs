@@ -32,7 +32,7 @@ use crate::hook::record::backup;
 use crate::hook::record::good::FileSet;
 use crate::hook::record::lock_file::Lock;
 use crate::hook::record::owned::OwnedPaths;
-use crate::hook::record::release::Release;
+use crate::hook::record::release::{Release, ReleaseSummary};
 use crate::hook::record::state_file::{RecordFile, RenderRecord};
 use crate::hook::record::unchecked::{UncheckedFiles, install_all};
 use crate::hook::render::balancer_inputs::BalancerInputs;
@@ -54,6 +54,8 @@ pub(crate) struct Applier {
     pub(crate) good: GoodFiles,
     /// The release of the last good files, if it is in memory.
     pub(crate) release: Option<Arc<Release>>,
+    /// The summary of the release that this process has last saved.
+    pub(crate) saved_release: Option<ReleaseSummary>,
     /// The inputs of the files that this process has last put in place, whether or not they have passed.
     pub(crate) installed: Option<Arc<Release>>,
     pub(crate) lease: ServiceLease,
@@ -204,6 +206,7 @@ impl Applier {
             print,
             good: GoodFiles::default(),
             release: None,
+            saved_release: None,
             installed: None,
             lease: ServiceLease::default(),
             postponed_by: None,
@@ -506,26 +509,6 @@ impl Applier {
     pub(super) fn has_other_expiring_keys(&self, change: &StagedChange) -> bool {
         let inputs = self.record.inputs.as_ref().zip(change.release.as_ref());
         inputs.is_some_and(|(passed, new)| passed.expiring != new.digests.expiring)
-    }
-
-    /// Records the release that has passed, and saves it if the hook has ever had expiring keys.
-    pub(crate) async fn keep_release(&mut self, release: Arc<Release>) {
-        self.record.inputs = Some(release.digests.clone());
-        self.record.templates.clone_from(&release.templates);
-        self.release = Some(Arc::clone(&release));
-
-        if !release.digests.expiring.is_empty() || self.plan.release_path().exists() {
-            self.save_release(release).await;
-        }
-    }
-
-    pub(crate) async fn save_release(&self, release: Arc<Release>) {
-        let saving = self.on_disk(move |plan, _| {
-            release
-                .save(plan)
-                .map_err(|error| WriteError::new(&plan.release_path(), error))
-        });
-        self.warn_on_error(saving.await);
     }
 
     /// Prevents a hook that uses the wrong API (v2 or v3) from overwriting another program's file

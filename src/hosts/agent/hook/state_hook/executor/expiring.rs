@@ -90,7 +90,8 @@ impl Executor {
         let is_alike = refreshed.digest == latest.digest && latest.files.is_ok();
         if let (Some(release), true) = (&latest.release, is_alike && self.has_passed_hook(&latest))
         {
-            self.applier.keep_release(Arc::clone(release)).await;
+            self.applier.adopt_release(Arc::clone(release));
+            self.applier.save_pending_release(release).await;
             refreshed = latest.clone();
         }
 

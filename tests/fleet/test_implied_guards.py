@@ -199,12 +199,18 @@ def test_a_repeated_rollback_brings_no_former_primary_back(rollout):
     host = rollout.admin
     host.put("first")
     put_primary(host, "n1")
-    configure(host, template=TEMPLATE.replace(", 'none'", "")).start().wait_for("up to date", "first\nn1")
+    template = TEMPLATE.replace(", 'none'", "") + "{% if get('/config/app/mark', '') %}{% endif %}"
+    configure(host, template=template).start().wait_for("up to date", "first\nn1")
 
     hold = host.flag("hold-bad")
     host.put("bad")
     host.wait_for_count("begins", "bad")
     put_primary(host, "n2")
+
+    # While a command runs, only a template's warning shows that the hook has rendered newer keys.
+    put_primary(host, "true", key="mark")
+    wait_for(lambda: "warning" in host.read_log(), "the hook has rendered the new primary")
+    remove_primary(host, key="mark")
 
     # The first attempt of the rollback has the new primary, and fails after that key has vanished.
     rollback_hold, failure = host.flag("hold-first"), host.flag("fail-first")

@@ -29,7 +29,8 @@ obstacles_count_logins() { host_run "$1" 'journalctl -u ssh -o cat | grep -c ^Ac
 # obstacles_firewall HOST [RULE]...: let ufw admit only what these rules say. Without any, switch it off.
 obstacles_firewall() {
   local rule
-  host_run "$1" ufw --force reset >/dev/null
+  # A reset names its backups after the second, and fails if they exist.
+  host_run "$1" 'rm -f /etc/ufw/*.rules.*; ufw --force reset' >/dev/null
   [ $# -gt 1 ] || return 0
   for rule in "${@:2}"; do host_run "$1" "ufw $rule" >/dev/null; done
   host_run "$1" 'ufw logging off; ufw --force enable' >/dev/null

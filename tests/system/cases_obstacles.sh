@@ -148,7 +148,8 @@ scenario_obstacles_rejected_ports() {
   is 4 grep -c 'cannot reach' <<<"$said"
   is "$before" host_run h2 cksum /var/lib/dpkg/status
   is '' host_run h2 "ss -Hltn 'sport = :4001 or sport = :7001'"
-  host_run h2 iptables -F INPUT
+  # Delete only these two rules, because ufw would not add its own to a flushed chain again.
+  host_run h2 'iptables -D INPUT 1; iptables -D INPUT 1'
 }
 
 scenario_obstacles_noexec() {

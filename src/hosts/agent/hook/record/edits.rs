@@ -163,11 +163,11 @@ mod tests {
         "/../../../tests/data/hook-state/digests"
     );
 
-    fn read_plan(name: &str) -> Box<StatePlan> {
+    fn read_plan(name: &str, templates: &Path) -> Box<StatePlan> {
         let text = fs::read_to_string(format!("{SAMPLES}/{name}.yaml")).expect("a sample");
         let hook = parse(&text).expect("a hook");
 
-        match HookPlan::new(name, &hook, Path::new(SAMPLES), Path::new(SAMPLES)) {
+        match HookPlan::new(name, &hook, templates, Path::new(SAMPLES)) {
             Ok(HookPlan::State(plan)) => plan,
             _ => panic!("{name} is no state hook"),
         }
@@ -175,8 +175,12 @@ mod tests {
 
     #[test]
     fn the_digests_in_a_state_file_are_those_of_0_4_0() {
+        // Copy the template, because root refuses one in another user's checkout.
+        let templates = tempfile::tempdir().expect("a folder");
+        fs::copy(format!("{SAMPLES}/b.j2"), templates.path().join("b.j2")).expect("a sample");
+
         for name in ["short", "full", "odd"] {
-            let plan = read_plan(name);
+            let plan = read_plan(name, templates.path());
             let state = fs::read(&plan.state).expect("a sample");
             let stored: serde_json::Value = serde_json::from_slice(&state).expect("JSON");
 
@@ -194,7 +198,7 @@ mod tests {
     fn the_digest_of_an_attempt_is_that_in_the_rollout_record_of_0_4_0() {
         let rendered = digest(["a", "b", "c"].map(str::as_bytes));
         assert_eq!(
-            read_plan("full").digest_try(&rendered),
+            read_plan("full", Path::new(SAMPLES)).digest_try(&rendered),
             "e8936ec708a605f1f2411481b8f97ab5634914d292312ac0c66852f8e159ceb8"
         );
     }

@@ -146,14 +146,11 @@ impl Release {
         }
 
         let rendered = self.rendered_keys();
-        let mut expiring = rendered.list_keys();
-        expiring.retain(|key| !rendered.is_permanent(key));
-
         let saved = SavedRelease {
             format: FORMAT,
             digests: self.digests.clone(),
             keys: encode_keys(&self.tree, self.tree.list_permanent_keys()),
-            expiring: encode_keys(rendered, expiring.into_iter()),
+            expiring: encode_keys(rendered, rendered.list_expiring_keys().into_iter()),
             held: self.held.clone(),
         };
         saved_file::write(&plan.release_path(), &saved)

@@ -98,7 +98,8 @@ impl Tree {
         Self::join(parts)
     }
 
-    fn list_expiring_keys(&self) -> Vec<&str> {
+    /// Returns the keys that have a value, but [are not permanent](Self::is_permanent).
+    pub fn list_expiring_keys(&self) -> Vec<&str> {
         if !self.has_transient_keys() {
             return Vec::new();
         }

@@ -34,7 +34,7 @@ pub(super) async fn diagnose(
         Err(_) => Vec::new(),
     };
     let checked = statuses.map(|mut statuses| {
-        // A halt has its own finding, so only count the hooks that it explains.
+        // Do not rate the hooks that a halt explains, because the halt has its own finding.
         let halted = statuses.extract_if(.., |name, hook| rollouts.explains(name, hook));
         let halted = halted.count();
 

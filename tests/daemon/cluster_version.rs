@@ -13,15 +13,15 @@ fn has_version(member: &Member, version: u32) -> bool {
 #[test]
 fn a_new_cluster_has_the_latest_version_and_says_so_in_its_snapshot_file() {
     let cluster = Cluster::start(1);
-    assert_eq!(run(&cluster, "etcdctl cluster-version"), "10\n");
-    assert_eq!(run(&cluster, "etcdctl cluster-version raise"), "10\n");
+    assert_eq!(run(&cluster, "etcdctl cluster-version"), "11\n");
+    assert_eq!(run(&cluster, "etcdctl cluster-version raise"), "11\n");
     let snapshot = cluster
         .directory()
         .join("m0.etcd/snap/0000000000000001-0000000000000001.snap");
     assert!(
         std::fs::read(snapshot)
             .expect("a file")
-            .starts_with(b"oxetcd.s\x0a\0\0\0")
+            .starts_with(b"oxetcd.s\x0b\0\0\0")
     );
 }
 

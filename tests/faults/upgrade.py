@@ -5,7 +5,7 @@ import time
 
 from cluster import TIMEOUT, wait_for
 
-PREVIOUS_VERSION, LATEST_VERSION = 9, 10
+PREVIOUS_VERSION, LATEST_VERSION = 10, 11
 
 
 def rolling_upgrade(run):

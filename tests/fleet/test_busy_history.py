@@ -74,7 +74,7 @@ def fail_during_large_writes(ci):
 def test_writes_that_fill_the_history_cancel_no_undo(programs, processes, backup):
     ci = Pipeline(programs, processes, backup=backup)
     if backup:
-        assert ci.member.ctl("cluster-version", "raise") == "10\n"
+        assert ci.member.ctl("cluster-version", "raise") == "11\n"
 
     assert "was undone" in fail_during_large_writes(ci)
     assert ci.get() == "first"

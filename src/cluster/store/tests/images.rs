@@ -31,12 +31,12 @@ fn an_image_has_magic_and_version() {
         Some(ImageError::Foreign)
     );
     let mut newer = image.clone();
-    newer[8] = 11;
+    newer[8] = 12;
     let error = decode(&newer, limits).err().expect("it is newer");
-    assert_eq!(error, ImageError::Version(11));
+    assert_eq!(error, ImageError::Version(12));
     assert_eq!(
         error.to_string(),
-        "the image of the store has format 11; this version reads up to format 10"
+        "the image of the store has format 12; this version reads up to format 11"
     );
     let longer = [&image[..], b"x"].concat();
     assert!(matches!(

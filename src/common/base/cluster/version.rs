@@ -44,11 +44,14 @@ impl ClusterVersion {
     /// The history retains the changes that rollouts still need, however many writes follow them.
     pub const V10: Self = Self(10);
 
+    /// The history records every write of a permanent key that a state hook watches.
+    pub const V11: Self = Self(11);
+
     /// The lowest version at which a member serves. Data of a lower version is migrated to it at the start.
     pub const OLDEST_SERVED: Self = Self::V9;
 
     /// The highest version that this program supports.
-    pub const LATEST: Self = Self::V10;
+    pub const LATEST: Self = Self::V11;
 
     /// Returns the version with this number, if this program supports it.
     pub fn supported(number: u64) -> Option<Self> {

@@ -68,6 +68,7 @@ async fn a_peer_below_version_9_is_named_with_the_remedy() {
         (Some(8), Err(too_old.to_owned())),
         (Some(9), Ok(ClusterVersion(9))),
         (Some(10), Ok(ClusterVersion(10))),
+        (Some(11), Ok(ClusterVersion(11))),
     ] {
         let (peer, _) = start_peer(version).await;
         let address = peer_address(&peer.peer_url).expect("an address");

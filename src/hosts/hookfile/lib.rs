@@ -8,12 +8,14 @@
 //! - `steps` finds the commands that an edit of a hook makes necessary.
 //! - `path_claims` finds the paths that cannot exist together.
 //! - `units` relates paths to the units of systemd, and `unit_calls` finds the units that a command names.
+//! - `loaded_units` lists the units that a hook restarts or reloads.
 //! - `leftovers` describes the files that stay when no hook names them any more.
 //! - `announce_settings` and `reboot_window` have the agent's other settings, which a cloud-config also sets.
 
 pub mod announce_settings;
 pub mod copies;
 pub mod leftovers;
+pub mod loaded_units;
 pub mod offline;
 pub mod path_claims;
 pub mod reboot_window;

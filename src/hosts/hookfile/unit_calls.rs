@@ -15,6 +15,20 @@ const OTHER_MANAGER_OPTIONS: [&str; 8] = [
     "--machine",
 ];
 
+/// The programs that run their arguments on another host or in a container, or only print them.
+const FORWARDING_PROGRAMS: [&str; 10] = [
+    "docker",
+    "echo",
+    "incus",
+    "kubectl",
+    "logger",
+    "lxc",
+    "machinectl",
+    "podman",
+    "printf",
+    "ssh",
+];
+
 /// The options of `systemctl` whose value may be the next word.
 const OPTIONS_WITH_VALUE: [&str; 17] = [
     "-n",
@@ -45,22 +59,25 @@ struct UnitCall<'c> {
 
 /// Lists the system's units that `command` names with a verb that `is_verb` accepts. The names lack the suffix `.service`.
 pub fn list_called_units(command: &str, is_verb: impl Fn(&str) -> bool) -> Vec<String> {
-    let lines = Vec::from_iter(command.lines().map(strip_comment));
-    let script = lines.join("\n").replace("\\\n", " ");
-
-    script
-        .split([';', '&', '|', ')', '\n'])
-        .filter_map(UnitCall::parse)
-        .filter(|call| is_verb(call.verb))
-        .flat_map(|call| call.operands)
-        .filter(|operand| is_unit_name(operand))
-        .map(|unit| unit.trim_end_matches(".service").to_owned())
+    list_unit_calls(command)
+        .into_iter()
+        .filter(|(verb, _)| is_verb(verb))
+        .map(|(_, unit)| unit.trim_end_matches(".service").to_owned())
         .collect()
 }
 
-/// Returns whether a command restarts a fixed unit, with `systemctl` or `service`.
-pub fn restarts_unit(command: &[String]) -> bool {
-    !list_called_units(&command.join(" "), |verb| verb.ends_with("restart")).is_empty()
+/// Lists the verb and the unit of each call in `command`, in their order.
+pub(crate) fn list_unit_calls(command: &str) -> Vec<(String, String)> {
+    let lines = Vec::from_iter(command.lines().map(strip_comment));
+    let script = lines.join("\n").replace("\\\n", " ");
+
+    let mut calls = Vec::new();
+    let parts = script.split([';', '&', '|', ')', '\n']);
+    for UnitCall { verb, operands } in parts.filter_map(UnitCall::parse) {
+        let units = operands.into_iter().filter(|word| is_unit_name(word));
+        calls.extend(units.map(|unit| (verb.to_owned(), unit.to_owned())));
+    }
+    calls
 }
 
 /// Returns a line of a script without its comment. A `#` in quotes, or within a word, begins none.
@@ -125,7 +142,13 @@ fn list_arguments<'c>(text: &'c str, program: &str) -> Option<Vec<&'c str>> {
     let mut words = text
         .split_whitespace()
         .map(|word| word.trim_matches(['"', '\'']));
-    words.find(|word| word.rsplit(['/', '(', '`']).next() == Some(program))?;
+    let called = words
+        .by_ref()
+        .filter_map(|word| word.rsplit(['/', '(', '`']).next())
+        .find(|name| *name == program || FORWARDING_PROGRAMS.contains(name))?;
+    if called != program {
+        return None;
+    }
 
     let mut arguments = Vec::new();
     for word in words {
@@ -190,6 +213,9 @@ mod tests {
             ("systemctl restart a --user; systemctl restart b", "b"),
             ("systemctl -H other restart a", ""),
             ("systemctl --machine=box restart a", ""),
+            ("ssh other systemctl restart a", ""),
+            ("docker exec box systemctl restart a", ""),
+            ("echo run systemctl restart a; systemctl restart b", "b"),
             ("runuser --user root -- systemctl restart a", "a"),
         ]);
     }

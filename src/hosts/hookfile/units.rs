@@ -107,14 +107,6 @@ impl UnitFile {
     }
 }
 
-/// Returns the units of `reload` or `restart`, whether a hook or a site's service names them.
-pub fn list_named_units(hook: &Hook) -> &[String] {
-    match &hook.turn.unit_action {
-        Some(action) => &action.units,
-        None => hook.site_units(),
-    }
-}
-
 pub fn is_shared_type(unit: &str) -> bool {
     unit.rsplit_once('.')
         .is_some_and(|(_, kind)| SHARED_TYPES.contains(&kind))

@@ -131,7 +131,7 @@ mod tests {
         assert!(hook.is_by_state());
         assert!(hook.has_dest(Path::new(&DEST.replace("NAME", "proxy"))));
         assert_eq!(
-            oxetcd_hookfile::units::list_named_units(&hook),
+            oxetcd_hookfile::loaded_units::list_named_units(&hook),
             ["proxy.service"]
         );
         assert!(hook.implies_rollback() && hook.implies_turns());

@@ -3,7 +3,7 @@
 use super::file::{HOST_IN_KEY, Hook};
 use super::odd_key::warn_of_odd_key;
 use super::warnings::SettingWarning;
-use crate::unit_calls::restarts_unit;
+use crate::loaded_units::restarts_unit;
 
 /// Returns the warnings about odd keys and fragile commands. Working hooks can have both, so these
 /// warnings never fail a check, even with `--strict`.

@@ -22,12 +22,6 @@ impl Hook {
     pub fn takes_turns(&self) -> bool {
         self.at_once.is_some() || self.implies_turns()
     }
-
-    /// Returns whether the hook has `restart`.
-    pub fn restarts_units(&self) -> bool {
-        let action = self.turn.unit_action.as_ref();
-        action.is_some_and(|action| !action.reloads)
-    }
 }
 
 #[cfg(test)]

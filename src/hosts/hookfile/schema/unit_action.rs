@@ -5,6 +5,9 @@ use oxetcd_base::yaml::scalar::parse_bool;
 
 use super::field::{Expected, as_name, expected, list_values, require};
 
+/// The unit that runs the hooks.
+pub(crate) const OWN_UNIT: &str = "etcd-hooks.service";
+
 const UNITS_MAX: usize = 64;
 const UNIT_BYTES_MAX: usize = 240;
 
@@ -96,7 +99,7 @@ fn unit(node: &Node) -> Result<String, Expected> {
     if name == "systemctl.service" {
         return expected("only the names of units, without a command", node);
     }
-    if name == "etcd-hooks.service" {
+    if name == OWN_UNIT {
         return expected("a unit other than the one that runs the hook", node);
     }
     Ok(name)

@@ -1,8 +1,8 @@
 use std::time::Duration;
 
+use crate::loaded_units::list_named_units;
 use crate::schema::advice::list_advice;
 use crate::schema::file::parse;
-use crate::units::list_named_units;
 
 /// The problems of a text, one line each.
 fn problems(text: &str) -> Vec<String> {

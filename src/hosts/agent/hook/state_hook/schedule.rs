@@ -9,8 +9,8 @@
 use std::time::{Duration, Instant};
 
 use oxetcd_base::util::backoff::Backoff;
+use oxetcd_hookfile::loaded_units::restarts_unit;
 use oxetcd_hookfile::schema::wait::Wait;
-use oxetcd_hookfile::unit_calls::restarts_unit;
 
 /// The delay before the first retry. It doubles with each further retry.
 const RETRY_AFTER: Duration = Duration::from_secs(1);

@@ -5,8 +5,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use oxetcd_fleet::rollout::UntriedSteps;
+use oxetcd_hookfile::loaded_units::list_named_units;
 use oxetcd_hookfile::schema::site::is_announcer_path;
-use oxetcd_hookfile::units::{asks_for_reload, list_named_units};
+use oxetcd_hookfile::units::asks_for_reload;
 use oxetcd_hookfile::wanted::Rendered;
 
 use super::{Applier, ApplyError, request_or_postpone};
@@ -87,7 +88,7 @@ impl StatePlan {
         };
 
         UnitChange {
-            listed: list_named_units(hook).to_vec(),
+            listed: list_named_units(hook),
             shipped: hook.list_dests().map(PathBuf::from).collect(),
             changed: record.site.changed_paths.clone(),
             reloads: may_reload && !self.owes_restart(),

@@ -15,7 +15,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use oxetcd_fleet::report::TurnStep;
-use oxetcd_hookfile::units::list_named_units;
+use oxetcd_hookfile::loaded_units::list_named_units;
 
 use self::reload::ReloadWatch;
 use self::units::activate;

@@ -8,10 +8,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use oxetcd_base::access::site_layout::{UNIT_DIRECTORY, instances_prefix, parse_instance_key};
+use oxetcd_hookfile::loaded_units::list_named_units;
 use oxetcd_hookfile::schema::announcer::{Announcer, HostLocation};
 use oxetcd_hookfile::schema::site::is_announcer_path;
 use oxetcd_hookfile::site::find_announcer;
-use oxetcd_hookfile::units::list_named_units;
 use oxetcd_system::host::atomic_file;
 
 use crate::hook::install::deploy::{Applier, ApplyError, in_thread};
@@ -44,7 +44,7 @@ impl StatePlan {
     /// Returns the names of the services that a turn may take down. `None` means all services.
     pub(crate) fn list_affected_services(&self) -> Option<Vec<String>> {
         if self.implied.has_turns && self.hook.turn.services.is_none() {
-            return Some(list_named_units(&self.hook).to_vec());
+            return Some(list_named_units(&self.hook));
         }
 
         let mut names = self.hook.turn.services.clone()?;

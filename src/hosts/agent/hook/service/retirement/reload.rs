@@ -6,9 +6,8 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use oxetcd_hookfile::loaded_units::{list_command_units, list_named_units};
 use oxetcd_hookfile::schema::file::Hook;
-use oxetcd_hookfile::unit_calls::list_called_units;
-use oxetcd_hookfile::units::list_named_units;
 
 /// The units that read all files of the directory `/etc/UNIT`, whatever the hook's command is.
 const PACKAGED_UNITS: [&str; 2] = ["nginx", "haproxy"];
@@ -23,22 +22,21 @@ pub(super) struct Reload {
 
 impl Reload {
     pub(super) fn choose(hook: &Hook, dests: &[PathBuf]) -> Self {
-        let named = list_named_units(hook);
-        if named.is_empty() {
+        if hook.turn.unit_action.is_none() && hook.site_units().is_empty() {
             return Self::infer(&hook.words, dests);
         }
 
-        let units = named.iter().map(|unit| unit.trim_end_matches(".service"));
+        let named = list_named_units(hook);
         Self {
-            units: units.map(String::from).collect(),
+            units: named.iter().map(|unit| shorten(unit)).collect(),
             is_command_safe: false,
         }
     }
 
     fn infer(command: &[String], dests: &[PathBuf]) -> Self {
         let line = command.join(" ");
-        let loads_files = |verb: &str| verb.ends_with("restart") || is_reload(verb);
-        let mut units = BTreeSet::from_iter(list_called_units(&line, loads_files));
+        let loaded = list_command_units(command);
+        let mut units = BTreeSet::from_iter(loaded.iter().map(|unit| shorten(&unit.name)));
 
         // Judge all words, because other programs reload and restart too.
         let mut words =
@@ -59,6 +57,10 @@ impl Reload {
             is_command_safe,
         }
     }
+}
+
+fn shorten(unit: &str) -> String {
+    unit.trim_end_matches(".service").to_owned()
 }
 
 fn is_reload(word: &str) -> bool {

@@ -28,7 +28,7 @@ pub(super) fn start_deployer(applier: &Applier) -> Deployer {
             || must_migrate,
         guards_first_run: site.is_none(),
         has_implied_rollback: plan.implied.has_rollback,
-        names_units: plan.hook.turn.unit_action.is_some(),
+        names_units: !plan.hook.list_loaded_units().is_empty(),
         watches_restarts: plan.hook.restarts_units() && has_systemd(),
     };
     let facts = HostFacts {

@@ -7,8 +7,8 @@ use std::rc::Rc;
 use oxetcd_client::report::read_own_report;
 use oxetcd_fleet::report::{FailureCause, StepFailure, StepOutput, TurnStep, bound_output};
 use oxetcd_fleet::rollout::{ListedHalt, View, matches_service_name};
+use oxetcd_hookfile::loaded_units::list_named_units;
 use oxetcd_hookfile::schema::turn::ShowOutput;
-use oxetcd_hookfile::units::list_named_units;
 use oxetcd_rollout::host::deployer::Deployer;
 
 use crate::hook::install::deploy::Applier;
@@ -125,12 +125,13 @@ impl FailureReporter {
     /// Reads recent systemd journal lines of the hook's services, for a failure report.
     ///
     /// Each name in the hook's `services` setting is tried as a unit name. If the name matches an
-    /// announced service, that service's unit is read too. With `reload` or `restart`, the failed units
-    /// are read, or else all listed ones.
+    /// announced service, that service's unit is read too. Of the units that the hook restarts or
+    /// reloads, the failed ones are read, or else all.
     async fn read_journal(&self, applier: &Applier) -> String {
         let hook = &applier.plan.hook;
+        let named = list_named_units(hook);
         let mut units = Vec::new();
-        for unit in list_named_units(hook) {
+        for unit in &named {
             if UnitState::query(unit)
                 .await
                 .is_some_and(|state| state.has_died())
@@ -140,7 +141,7 @@ impl FailureReporter {
         }
         // A unit that still runs, or that systemd is restarting, may have logged the cause.
         if units.is_empty() {
-            units.extend(list_named_units(hook).iter().map(String::as_str));
+            units.extend(named.iter().map(String::as_str));
         }
 
         let names = match &hook.turn.services {

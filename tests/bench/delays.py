@@ -28,7 +28,7 @@ from fixture.processes import TIMEOUT, Processes, wait_for
 from options import ROOT, parse
 from tables import median_with_spread, table
 
-# The pause between two rounds, in seconds. A hook acts on expiring keys at most once a second.
+# The pause between two rounds, in seconds. A hook skips its delay at most once a second.
 ROUND_PAUSE = 1.1
 # The pause after each write, in seconds, in which its host finishes the change.
 WRITE_PAUSE = 0.3
@@ -95,6 +95,8 @@ class Side:
     folder: Path
     write: Callable[[str], subprocess.Popen[bytes] | None]
     file: Path | None = None
+    # The only key that the template reads. Without one, it lists all keys.
+    key: str | None = None
     to_command_ms: list[float] = field(default_factory=list)
     to_return_ms: list[float] = field(default_factory=list)
 
@@ -162,6 +164,8 @@ class Bench:
         hook: dict[str, object] = {"api": api, "key": prefix, "recursive": True, "command": side.command}
         if side.file:
             template = f"{{% for node in tree('{prefix}') %}}{{{{ node.key }}}}={{{{ node.value }}}}\n{{% endfor %}}"
+            if side.key:
+                template = f"{{{{ get('{side.key}') }}}}"
             hook["templates"] = [{"dest": str(side.file), "inline": template}]
 
         hooks = side.folder / "hooks.d"
@@ -175,7 +179,8 @@ class Bench:
             (side.folder / name).mkdir()
         resource = f'[template]\nsrc = "file.tmpl"\ndest = "{side.file}"\nkeys = ["{prefix}"]\nreload_cmd = "{side.command}"\n'
         (side.folder / "conf.d/file.toml").write_text(resource)
-        (side.folder / "templates/file.tmpl").write_text(f'{{{{range gets "{prefix}/*"}}}}{{{{.Key}}}}={{{{.Value}}}}\n{{{{end}}}}')
+        listing = f'{{{{range gets "{prefix}/*"}}}}{{{{.Key}}}}={{{{.Value}}}}\n{{{{end}}}}'
+        (side.folder / "templates/file.tmpl").write_text(f'{{{{getv "{side.key}"}}}}' if side.key else listing)
 
         options = ["-confdir", side.folder, "-backend", "etcdv3", "-node", self.theirs.url, "-watch", "-log-level", "error"]
         self.processes.start(side.folder.name, self.args.confd, *options)
@@ -187,7 +192,7 @@ class Bench:
         def add(product: str, store: Store, keyspace: str, start: Callable[[Side, str, str], None]) -> Side:
             folder = self.make_folder(f"{name}-{product}")
             file = folder / "file"
-            side = Side(folder, partial(write, store, keyspace, f"{prefix}/k0"), file)
+            side = Side(folder, partial(write, store, keyspace, f"{prefix}/k0"), file, f"{prefix}/k0" if count == 1 else None)
             store.fill(keyspace, prefix, count)
             store.put(keyspace, f"{prefix}/k0", "first", expires=count > 1)
             start(side, keyspace, prefix)
@@ -199,12 +204,12 @@ class Bench:
     def add_expiring(self, api: str, count: int) -> list[Side]:
         return self.add_files(f"expiring-{api}-{count}", api, count, partial(Store.put, expires=True))
 
-    def add_set(self) -> list[Side]:
+    def add_set(self, *flags: str) -> list[Side]:
         def write(store: Store, _api: str, key: str, value: str) -> subprocess.Popen[bytes]:
-            command = ["set", key, value, "--wait"] if store is self.ours else ["put", key, value]
+            command = ["set", key, value, *flags] if store is self.ours else ["put", key, value]
             return subprocess.Popen([*store.etcdctl, *command], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
 
-        return self.add_files("set", "v2", 1, write)
+        return self.add_files("".join(["set", *flags]), "v2", 1, write)
 
     def add_event(self) -> list[Side]:
         ours = Side(self.make_folder("event-ours"), lambda value: self.ours.put("v3", "/event/k0", value))
@@ -232,7 +237,8 @@ def measure(args: argparse.Namespace, rounds: int, largest: int) -> str:
             for api in ("v2", "v3")
         }
         rows["a key, to the command of an event hook; `etcdctl watch`"] = bench.add_event()
-        rows["`set --wait`, to the command; etcd's `put` and confd"] = waited = bench.add_set()
+        rows["a plain `set`, to the command of a hook that reads one key; etcd's `put` and confd"] = bench.add_set()
+        rows["`set --wait`, to the command; etcd's `put` and confd"] = waited = bench.add_set("--wait")
 
         for number in range(rounds):
             time.sleep(ROUND_PAUSE)

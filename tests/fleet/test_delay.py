@@ -33,8 +33,105 @@ def list_served(host):
     return [value for _, event, value in host.read_journal() if event == "serves"]
 
 
+def restart(host, **settings):
+    """Start the hook anew with other settings, which must render the same file."""
+    host.kill()
+    host.configure(**{"wait": None, "on_failure": None} | settings).start().wait_for("up to date", "first")
+
+
+def render(host, inline):
+    return [{"dest": str(host.file), "inline": inline}]
+
+
+def stream_until(member, host, is_done, seconds):
+    """Write an unread key, without ever resting for the default delay. Return whether `is_done` held in time."""
+    end = time.monotonic() + seconds
+    while not is_done() and time.monotonic() < end:
+        if host.api == "v2":
+            put(member, "/config/app/unread", time.monotonic())
+        else:
+            host.put(str(time.monotonic()), "unread")
+        time.sleep(0.05)
+    return is_done()
+
+
+@pytest.mark.parametrize(
+    ("api", "kind"),
+    [("v2", "get"), ("v3", "get"), ("v2", "copy"), ("v2", "source-key"), ("v2", "confd"), ("v2", "verify"), ("v2", "written default")],
+)
+def test_a_new_value_of_the_only_key_skips_the_delay(programs, processes, api, kind):
+    member, host = start(programs, processes, api)
+    dest = str(host.file)
+    settings = {
+        "get": {},
+        "copy": {"templates": None, "files": [{"dest": dest, "copy": KEY}]},
+        "source-key": {"templates": [{"dest": dest, "source-key": KEY}]},
+        "confd": {"templates": render(host, "{{ confd_resource(keys=['/config/app']).getv('/config/app/value') }}")},
+        "verify": {"verify": "true"},
+        "written default": {"wait": {"min": 1, "max": 10}},
+    }
+    restart(host, **settings[kind])
+
+    # The stream ends before the longest default delay of 10 s.
+    host.put("second")
+    assert stream_until(member, host, lambda: "second" in list_served(host), 8)
+    host.wait_for("up to date", "second")
+    assert list_served(host).count("second") == 1
+
+
+def test_a_hook_without_files_skips_the_delay_if_it_watches_one_key(programs, processes):
+    member, host = start(programs, processes, "v2", key=KEY)
+    restart(host, key=KEY, templates=None, once=True, command="echo >>runs")
+    runs = host.flag("runs")
+    earlier = len(runs.read_text())
+
+    began = time.monotonic()
+    for number in range(60):
+        put(member, KEY, f"v{number}")
+        time.sleep(0.05)
+    assert 2 <= len(runs.read_text()) - earlier <= time.monotonic() - began + 1
+
+
+@pytest.mark.parametrize(
+    "inline",
+    [
+        "{{ get('/config/app/value') }}{{ get('/config/app/missing', '') }}",
+        "{{ get('/config/app/value') }}{{ glob('/config/app/missing/*') | join }}",
+        "{% for node in tree('/config/app/value') %}{% endfor %}{{ get('/config/app/value') }}",
+        "{{ get('/config/app/value') }}{% if get('/config/app/value') != 'first' %}{{ get('/config/app/missing', '') }}{% endif %}",
+    ],
+    ids=["a missing key", "an empty glob", "a listing", "a key that only the new value reads"],
+)
+def test_fifty_writes_cause_one_reload_of_a_hook_that_reads_more(programs, processes, inline):
+    member, host = start(programs, processes, "v2")
+    restart(host, templates=render(host, inline))
+
+    for number in range(50):
+        put(member, KEY, f"v{number}")
+        time.sleep(0.01)
+    host.wait_for("up to date", "v49")
+    assert list_served(host) == ["first", "v49"]
+
+
+def test_the_removal_of_the_only_key_waits_for_its_next_value(programs, processes):
+    member, host = start(programs, processes, "v2")
+    templates = render(host, "{{ get('/config/app/value', 'none') }}")
+    restart(host, templates=templates)
+
+    member.ctl("rm", KEY)
+    assert not stream_until(member, host, lambda: host.read() != "first", 1.5)
+    put(member, KEY, "second")
+    host.wait_for("up to date", "second")
+    assert list_served(host) == ["first", "second"]
+
+    member.ctl("rm", KEY)
+    host.wait_for("up to date", "none")
+
+
 def test_a_script_of_plain_writes_causes_one_reload_also_beside_a_heartbeat(programs, processes):
     member, host = start(programs, processes, "v2")
+    templates = render(host, "{{ get('/config/app/value') }}{{ get('/config/app/suffix', '') }}")
+    restart(host, templates=templates)
     put(member, "/config/app/leader", "n1", ttl=60)
     member.ctl("set", KEY, "second", "--wait")
 
@@ -127,6 +224,8 @@ def test_only_an_apply_an_undo_and_an_awaited_key_are_whole(programs, processes,
 @BOTH_APIS
 def test_an_awaited_key_passes_a_stream_of_plain_writes(programs, processes, api):
     member, host = start(programs, processes, api)
+    templates = render(host, "{{ get('/config/app/value') }}{{ get('/config/app/suffix', '') }}")
+    restart(host, templates=templates)
     job = processes.start("job", *host.etcdctl, *WRITE[api], KEY, "awaited", "--wait")
 
     # The stream ends before the longest default delay of 10 s, and never rests for the shortest one.

@@ -24,6 +24,7 @@ pub(crate) fn add(engine: &mut Environment<'static>, tree: &Arc<Tree>) {
     let of = Arc::clone(tree);
     engine.add_function("get", move |key: &Value, default: Option<Value>| {
         let key = to_key(&of, key)?;
+        usage::note_name(&key);
         let node = of.find(&key);
         if let Some(node) = node.filter(|node| node.binary.is_some()) {
             return Err(invalid(node.describe_binary()));
@@ -40,6 +41,7 @@ pub(crate) fn add(engine: &mut Environment<'static>, tree: &Arc<Tree>) {
         engine.add_function(name, move |key: &Value| {
             let key = to_key(&of, key)?;
             usage::note_path(&key);
+            usage::note_name(&key);
             Ok::<_, Error>(read(&of, &key))
         });
     };
@@ -47,8 +49,12 @@ pub(crate) fn add(engine: &mut Environment<'static>, tree: &Arc<Tree>) {
     add("node", |tree, key| {
         tree.find(key).map(to_value).unwrap_or_default()
     });
-    add("ls", |tree, key| tree.children(key).map(to_value).collect());
+    add("ls", |tree, key| {
+        usage::note_listing();
+        tree.children(key).map(to_value).collect()
+    });
     add("tree", |tree, key| {
+        usage::note_listing();
         tree.below(key)
             .into_iter()
             .filter(|node| node.has_value())
@@ -74,6 +80,7 @@ pub(crate) fn glob<'t>(
     tree: &'t Tree,
     pattern: &Pattern,
 ) -> Result<Vec<&'t Arc<TreeNode>>, Error> {
+    usage::note_listing();
     let mut nodes: Vec<_> = tree.scan(pattern.depth(), pattern.prefix()).collect();
     charge_scan(state, nodes.len())?;
     nodes.retain(|node| node.has_value() && pattern.matches(&node.key));

@@ -1,5 +1,5 @@
-//! Records which keys a template uses. A hook needs them to recognize a file with a secret, and to
-//! know which keys a new cluster must have before it may render that file again.
+//! Records which keys a template uses. A hook needs them to recognize a file with a secret, to know
+//! which keys a new cluster must have before it may render that file again, and to choose its delay.
 //!
 //! The record is thread-local, for the same reason as that of `trace`.
 
@@ -21,6 +21,37 @@ pub struct KeyUsage {
     pub values: Vec<String>,
     /// The keys and directories that it has looked up or listed.
     pub paths: Vec<String>,
+    pub reach: Reach,
+}
+
+/// The keys that a rendering has asked for, whether they exist or not.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Reach {
+    #[default]
+    Nothing,
+    /// One normalized key, by its name.
+    One(String),
+    /// Several keys, or the listing of a directory.
+    Several,
+}
+
+impl Reach {
+    /// Adds the normalized `key`.
+    pub fn add_key(&mut self, key: &str) {
+        match self {
+            Self::Nothing => *self = Self::One(key.to_owned()),
+            Self::One(known) if known != key => *self = Self::Several,
+            Self::One(_) | Self::Several => {}
+        }
+    }
+
+    pub fn merge(&mut self, other: &Self) {
+        match other {
+            Self::Nothing => {}
+            Self::One(key) => self.add_key(key),
+            Self::Several => *self = Self::Several,
+        }
+    }
 }
 
 impl KeyUsage {
@@ -36,6 +67,16 @@ pub(crate) fn note_value(key: &str) {
 
 pub(crate) fn note_path(key: &str) {
     USAGE.with_borrow_mut(|usage| add(&mut usage.paths, key));
+}
+
+/// Records that the template has asked for `key` by its name.
+pub(crate) fn note_name(key: &str) {
+    USAGE.with_borrow_mut(|usage| usage.reach.add_key(key));
+}
+
+/// Records that the template has listed keys, even if it has found none.
+pub(crate) fn note_listing() {
+    USAGE.with_borrow_mut(|usage| usage.reach = Reach::Several);
 }
 
 /// Returns the record of this thread, and resets it.

@@ -132,8 +132,8 @@ pub const HOOK_KEYS: &[HookKey] = &[
     default(State, "follower", Switch, "true", "Without a written rollout, be a subscriber: make turns, drains and reboots wait until this hook has applied \
         the announcements that it watches."),
     default(State, "wait", Group(WAIT_KEYS), "{min: 1, max: 10}", "Time without further changes before the hook acts (min), and \
-        the longest delay after a change (max), in seconds or with a unit. Unless you set it, the hook acts at once on an apply, an undo, \
-        a write with --wait, and an expiring key."),
+        the longest delay after a change (max), in seconds or with a unit. With the default times, the hook acts at once on an apply, an undo, \
+        a write with --wait, an expiring key, and a new value of the only key that it reads."),
 ];
 
 /// The settings that say what a hook does after a change. They exclude each other.

@@ -54,6 +54,11 @@ impl VarsKey {
         &self.0
     }
 
+    /// Returns the key on the host with the name `host`.
+    pub fn expand(&self, host: &str) -> String {
+        self.0.replace(HOST, host)
+    }
+
     /// Returns whether the key contains `${host}`. A per-host key is optional, whereas every other
     /// `vars` key must exist.
     pub fn is_per_host(&self) -> bool {

@@ -144,7 +144,9 @@ impl View {
 
     /// Looks up a key by its exact spelling, so neither `a` nor `/a/` finds the key `/a`.
     fn get(&self, key: &str) -> Option<Pair> {
-        let node = self.tree.find(&clean(&format!("{}/{key}", self.prefix)))?;
+        let path = clean(&format!("{}/{key}", self.prefix));
+        usage::note_name(&path);
+        let node = self.tree.find(&path)?;
         self.to_pair(node).filter(|pair| *pair.key == *key)
     }
 
@@ -165,6 +167,7 @@ impl View {
     }
 
     fn list(&self, state: &State, key: &str, with_files: bool) -> Result<Vec<String>, Error> {
+        usage::note_listing();
         if !key.starts_with('/') || key.contains("//") {
             return Ok(Vec::new());
         }

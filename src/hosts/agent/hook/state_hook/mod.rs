@@ -1,7 +1,8 @@
 //! Runs one state hook, which renders files from keys and runs one command for any number of changes.
 //!
 //! - `run` has the main loop, and `schedule` decides when the hook acts. `whole` asks the cluster
-//!   whether a change may skip the delay, and `settled` holds back the keys that may not.
+//!   whether a change may skip the delay, and `settled` holds back the keys that may not. `sole_key`
+//!   recognizes a hook that has no further write to wait for.
 //! - `executor` carries out the tasks of the hook's state machine, such as asking for a turn.
 //! - `passed` renders the release that last passed with newer expiring keys.
 //! - `revert` repeats `prepare` after a reverted change.
@@ -27,5 +28,6 @@ pub(crate) mod run;
 mod schedule;
 mod service_names;
 mod settled;
+mod sole_key;
 mod warnings;
 mod whole;

@@ -26,6 +26,7 @@ use super::once::lock_gate;
 use super::revert::note_revert;
 use super::schedule::{DueKeys, Schedule};
 use super::settled::SettledKeys;
+use super::sole_key::SoleKey;
 use super::whole::watch_whole_changes;
 use crate::hook::event_hook::run::RunError;
 use crate::hook::install::balancer::Balancer;
@@ -62,6 +63,7 @@ struct Run {
     stage: watch::Receiver<Stage>,
     schedule: Schedule,
     settled: Rc<SettledKeys>,
+    sole_key: Rc<SoleKey>,
     /// Whether the latest rendering has left out writes whose delay has not ended.
     is_holding_back: Rc<Cell<bool>>,
     lookout: Lookout,
@@ -153,6 +155,7 @@ pub(in crate::hook) async fn run(
     let mut run = Run {
         schedule: Schedule::new(plan.hook.wait.unwrap_or_default(), &plan.hook.words),
         settled: Rc::default(),
+        sole_key: Rc::default(),
         is_holding_back: Rc::default(),
         lookout: Lookout::start(Some(&plan.name), plan.subjects(), &client, &notify),
         plan: Arc::new(plan),
@@ -281,7 +284,7 @@ impl Run {
         // The set ends its task when this function returns.
         let mut asking = JoinSet::new();
         let (found, mut whole_changes) = watch::channel(());
-        if self.plan.hook.wait.is_none() {
+        if self.schedule.may_skip_delay() {
             let (client, scope) = (Arc::clone(&self.client), to_progress(&self.plan).scope);
             asking.spawn_local(watch_whole_changes(client, scope, feed.clone(), found));
         }
@@ -380,13 +383,15 @@ impl Run {
         let settled = Rc::clone(&self.settled);
         let is_holding_back = Rc::clone(&self.is_holding_back);
         let permanent_version = self.seen.permanent_version;
+        let sole_key = Rc::clone(&self.sole_key);
+        let may_skip_delay = self.schedule.may_skip_delay();
 
         let preparing = async move {
             // Only a rendering of all keys answers a probe.
-            let probe = if due == DueKeys::All {
-                probe
-            } else {
+            let probe = if due == DueKeys::Expiring {
                 confirmed
+            } else {
+                probe
             };
             let keys = if probe == confirmed {
                 feed.snapshot().await?
@@ -395,7 +400,8 @@ impl Run {
             };
 
             let mixed = match due {
-                DueKeys::All => None,
+                DueKeys::Sole if !sole_key.has_new_value(&keys) => return sole_key.discard(),
+                DueKeys::All | DueKeys::Sole => None,
                 DueKeys::Expiring => settled.hold_back(&keys, &feed.state.borrow()),
             };
             is_holding_back.set(mixed.is_some());
@@ -405,8 +411,12 @@ impl Run {
                 (prepared, tree) = renderer.render(feed.snapshot().await?, Ok(())).await?;
             }
 
-            if plan.hook.wait.is_none() && !is_holding_back.get() {
+            if due == DueKeys::Sole && !sole_key.confirms(&plan, &tree, &prepared) {
+                return sole_key.discard();
+            }
+            if may_skip_delay && !is_holding_back.get() {
                 settled.keep(&tree, permanent_version);
+                sole_key.learn(&plan, &tree, &prepared);
             }
 
             prepared.sources = SourceCheck::run(&plan, probe, confirmed);
@@ -457,6 +467,13 @@ impl Run {
     /// Passes the rendered files to the task that applies them. Returns an exit code if a failure
     /// stops the hook.
     fn handle_prepared(&mut self, ended: Result<Option<Prepared>, JoinError>) -> Option<u8> {
+        let is_discarded = self.sole_key.take_discarded();
+        self.schedule.end_trial(!is_discarded);
+        if is_discarded {
+            self.has_backlog = true;
+            return None;
+        }
+
         // A full read can change a permanent key without an event, which would schedule no rendering.
         if self.is_holding_back.get() && self.schedule.due_at().is_none() {
             self.schedule.mark_changed(Instant::now());
@@ -602,7 +619,7 @@ impl Run {
         // The first write may be a whole change, so let the renderer start while a member is asked about that.
         let is_first_write = state.permanent_version != self.seen.permanent_version
             && self.schedule.due_at().is_none();
-        if is_first_write && self.plan.hook.wait.is_none() && self.plan.has_templates() {
+        if is_first_write && self.schedule.may_skip_delay() && self.plan.has_templates() {
             sandbox::prestart();
         }
 
@@ -630,12 +647,15 @@ impl Run {
                 status.has_backlog |= self.has_backlog;
             });
 
-            let skips_delay = has_expiring && self.plan.hook.wait.is_none();
+            let skips_delay = has_expiring && self.schedule.may_skip_delay();
             if skips_delay {
                 self.schedule.mark_expiring(Instant::now());
             }
             if has_permanent || !skips_delay {
                 self.schedule.mark_changed(Instant::now());
+            }
+            if has_permanent && self.sole_key.exists() {
+                self.schedule.mark_sole(Instant::now());
             }
         }
 

@@ -2,9 +2,10 @@
 //! time as a parameter.
 //!
 //! An event only marks the hook as changed. The hook acts once nothing has changed for `wait.min`,
-//! or after `wait.max` at the latest. Unless the hook sets `wait`, a whole change and a change of
-//! an expiring key need no such delay. An expiring key does not end the delay of other keys. A failed
-//! rendering is retried with exponential backoff, until it succeeds or a new change arrives.
+//! or after `wait.max` at the latest. With the default times, a whole change, a change of an expiring
+//! key and a new value of the hook's sole key need no such delay. An expiring key does not end the delay
+//! of other keys. A failed rendering is retried with exponential backoff, until it succeeds or a new
+//! change arrives.
 
 use std::time::{Duration, Instant};
 
@@ -17,12 +18,53 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 
-/// The shortest time between two actions on expiring keys.
-const EXPIRING_GAP: Duration = Duration::from_secs(1);
+/// The shortest time between two prompt actions of one kind.
+const PROMPT_GAP: Duration = Duration::from_secs(1);
 
 /// The same for a command that restarts a unit. systemd's default start limit allows five starts in
 /// 10 s, and only the setting `restart` resets that count.
 const RESTARTING_GAP: Duration = Duration::from_millis(2500);
+
+/// The shortest time between two trials of the sole key, while only other keys are written.
+const TRIAL_GAP: Duration = Duration::from_millis(100);
+
+/// The pacing of an action that skips the delay.
+#[derive(Clone, Copy, Debug, Default)]
+struct Prompt {
+    is_wanted: bool,
+    /// The time from which the action may begin. Further requests do not delay it.
+    allowed_at: Option<Instant>,
+}
+
+impl Prompt {
+    fn request(&mut self, now: Instant) {
+        self.is_wanted = true;
+        self.allowed_at.get_or_insert(now);
+    }
+
+    fn due_at(&self) -> Option<Instant> {
+        if self.is_wanted {
+            self.allowed_at
+        } else {
+            None
+        }
+    }
+
+    /// Ends the pending request, if any, and allows the next action at `next`.
+    fn serve(&mut self, next: Instant) {
+        if std::mem::take(&mut self.is_wanted) {
+            self.allowed_at = Some(next);
+        }
+    }
+}
+
+/// A rendering of the sole key that is under way. The delay goes on until that rendering is accepted.
+#[derive(Clone, Copy, Debug)]
+struct Trial {
+    begun: Instant,
+    /// Whether a change has arrived that the rendering may lack.
+    is_outdated: bool,
+}
 
 /// The debounce state of pending changes: when the first one arrived, and when to apply them.
 #[derive(Clone, Copy, Debug)]
@@ -45,38 +87,46 @@ pub(super) enum DueKeys {
     All,
     /// The permanent keys stay as they were last rendered, because their delay has not ended.
     Expiring,
+    /// All keys, on trial: the result counts only if it reads nothing but a new value of the sole key.
+    Sole,
 }
 
 /// The debounce and retry state that decides when a hook renders next.
 #[derive(Clone, Debug)]
 pub(super) struct Schedule {
     wait: Wait,
-    /// The shortest time between two actions on expiring keys.
-    expiring_gap: Duration,
+    /// The shortest time between two prompt actions of one kind.
+    gap: Duration,
     changed: Option<Changed>,
-    /// The time at which a pending change of an expiring key is due. Further changes do not delay it.
-    expiring_due: Option<Instant>,
-    /// The time at which the hook last began to act on an expiring key.
-    expiring_begun: Option<Instant>,
+    expiring: Prompt,
+    sole: Prompt,
+    trial: Option<Trial>,
     failed: Option<Failed>,
 }
 
 impl Schedule {
     pub(crate) fn new(wait: Wait, command: &[String]) -> Self {
-        let expiring_gap = if restarts_unit(command) {
+        let gap = if restarts_unit(command) {
             RESTARTING_GAP
         } else {
-            EXPIRING_GAP
+            PROMPT_GAP
         };
 
         Self {
             wait,
-            expiring_gap,
+            gap,
             changed: None,
-            expiring_due: None,
-            expiring_begun: None,
+            expiring: Prompt::default(),
+            sole: Prompt::default(),
+            trial: None,
             failed: None,
         }
+    }
+
+    /// Returns whether some changes skip the delay. Other times than the default apply to every change,
+    /// because they are chosen to combine changes.
+    pub(super) fn may_skip_delay(&self) -> bool {
+        self.wait == Wait::default()
     }
 
     /// Records a change of the keys or files, and schedules a rendering after the debounce delay.
@@ -84,43 +134,63 @@ impl Schedule {
         let first = self.changed.map_or(now, |changed| changed.first);
         let due = (now + self.wait.min).min(first + self.wait.max);
         self.changed = Some(Changed { first, due });
+        self.outdate_trial();
     }
 
     /// Records a change of an expiring key. The hook acts at once, but at most once in each gap.
     pub(super) fn mark_expiring(&mut self, now: Instant) {
-        let due = self
-            .expiring_begun
-            .map_or(now, |begun| now.max(begun + self.expiring_gap));
-        self.expiring_due.get_or_insert(due);
+        self.expiring.request(now);
+    }
+
+    /// Records that a pending change may be a new value of the hook's sole key. If so, the hook acts at
+    /// once, but at most once in each gap.
+    pub(super) fn mark_sole(&mut self, now: Instant) {
+        self.sole.request(now);
     }
 
     /// Ends the debounce delay of the pending changes, because they are known to be whole.
     pub(super) fn mark_whole(&mut self, now: Instant) {
         if self.changed.is_some() {
-            self.mark_unknown(now);
+            self.end_delay(now);
         }
     }
 
     /// Schedules an immediate attempt to render the files. Used when the hook may have missed key
     /// changes.
     pub(super) fn mark_unknown(&mut self, now: Instant) {
+        self.end_delay(now);
+        self.outdate_trial();
+    }
+
+    /// Schedules an immediate attempt when the cluster asks the hook to reread its keys. A change that
+    /// is already being debounced keeps its delay.
+    pub(super) fn mark_probed(&mut self, now: Instant) {
+        if self.changed.is_none() {
+            self.end_delay(now);
+        }
+        self.outdate_trial();
+    }
+
+    fn end_delay(&mut self, now: Instant) {
         self.changed = Some(Changed {
             first: now,
             due: now,
         });
     }
 
-    /// Schedules an immediate attempt when the cluster asks the hook to reread its keys. Does
-    /// nothing if a change is already being debounced.
-    pub(super) fn mark_probed(&mut self, now: Instant) {
-        if self.changed.is_none() {
-            self.mark_unknown(now);
+    fn outdate_trial(&mut self) {
+        if let Some(trial) = &mut self.trial {
+            trial.is_outdated = true;
         }
     }
 
     /// Returns the time of the next attempt; none if there is nothing to do.
     pub(crate) fn due_at(&self) -> Option<Instant> {
-        let times = [self.find_full_due(), self.expiring_due];
+        let times = [
+            self.find_full_due(),
+            self.expiring.due_at(),
+            self.sole.due_at(),
+        ];
         times.into_iter().flatten().min()
     }
 
@@ -132,19 +202,38 @@ impl Schedule {
 
     /// Returns the keys that are due to be rendered, if any, and resets their debounce state.
     pub(super) fn begin(&mut self, now: Instant) -> Option<DueKeys> {
-        if self.due_at()? > now {
-            return None;
-        }
+        let is_due = |time: Option<Instant>| time.is_some_and(|time| time <= now);
 
-        if self.expiring_due.take().is_some() {
-            self.expiring_begun = Some(now);
+        if is_due(self.find_full_due()) {
+            self.changed = None;
+            self.expiring.serve(now + self.gap);
+            self.sole.serve(now + self.gap);
+            Some(DueKeys::All)
+        } else if is_due(self.sole.due_at()) {
+            self.sole.serve(now + TRIAL_GAP);
+            self.trial = Some(Trial {
+                begun: now,
+                is_outdated: false,
+            });
+            Some(DueKeys::Sole)
+        } else if is_due(self.expiring.due_at()) {
+            self.expiring.serve(now + self.gap);
+            Some(DueKeys::Expiring)
+        } else {
+            None
         }
-        if self.find_full_due().is_none_or(|due| due > now) {
-            return Some(DueKeys::Expiring);
-        }
+    }
 
-        self.changed = None;
-        Some(DueKeys::All)
+    /// Records that a rendering has ended. If it was on trial and is accepted, it replaces the delayed one.
+    pub(super) fn end_trial(&mut self, is_accepted: bool) {
+        if let Some(trial) = self.trial.take()
+            && is_accepted
+        {
+            self.sole.allowed_at = Some(trial.begun + self.gap);
+            if !trial.is_outdated {
+                self.changed = None;
+            }
+        }
     }
 
     /// Records a successful attempt, which cancels any pending retry.
@@ -221,6 +310,57 @@ mod tests {
         }
         assert_eq!(actions, [0, 1000, 2000]);
         assert_eq!(schedule.due_at(), Some(begin + 3 * SECOND));
+    }
+
+    #[test]
+    fn a_sole_key_is_acted_on_at_once_and_then_once_in_each_gap() {
+        let (mut schedule, begin) = schedule();
+        let mut actions = Vec::new();
+        for millis in (0..9000).step_by(50) {
+            let now = begin + Duration::from_millis(millis);
+            if millis < 2500 {
+                schedule.mark_changed(now);
+                schedule.mark_sole(now);
+            }
+            if schedule.begin(now).is_some() {
+                schedule.end_trial(true);
+                actions.push(millis);
+            }
+        }
+        assert_eq!(actions, [0, 1000, 2000, 3000]);
+    }
+
+    #[test]
+    fn a_discarded_trial_keeps_the_delay_and_does_not_use_up_the_gap() {
+        let (mut schedule, begin) = schedule();
+        schedule.mark_changed(begin);
+        schedule.mark_sole(begin);
+        assert_eq!(schedule.begin(begin), Some(DueKeys::Sole));
+        schedule.end_trial(false);
+        assert_eq!(schedule.due_at(), Some(begin + 2 * SECOND));
+
+        let later = begin + SECOND / 2;
+        schedule.mark_changed(later);
+        schedule.mark_sole(later);
+        assert_eq!(schedule.begin(later), Some(DueKeys::Sole));
+    }
+
+    #[test]
+    fn what_arrives_during_a_trial_is_rendered_afterwards() {
+        for mark in [
+            Schedule::mark_changed,
+            Schedule::mark_probed,
+            Schedule::mark_unknown,
+        ] {
+            let (mut schedule, begin) = schedule();
+            schedule.mark_changed(begin);
+            schedule.mark_sole(begin);
+            assert_eq!(schedule.begin(begin), Some(DueKeys::Sole));
+
+            mark(&mut schedule, begin);
+            schedule.end_trial(true);
+            assert_eq!(schedule.begin(begin + 2 * SECOND), Some(DueKeys::All));
+        }
     }
 
     #[test]

@@ -10,7 +10,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use oxetcd_base::access::site_layout::is_valid_name;
-use oxetcd_base::util::user_file::{self, SIZE_MAX};
+use oxetcd_base::util::user_file;
 use oxetcd_base::yaml::node::Value;
 use oxetcd_base::yaml::read::read_first;
 use oxetcd_base::yaml::strict::read_strictly;
@@ -56,7 +56,10 @@ pub fn find_site_file(path: &Path) -> Option<PathBuf> {
     if !file.is_file() {
         return None;
     }
-    let bytes = user_file::read_bytes(&file, SIZE_MAX).ok()?;
+    // Only its name tells what an unreadable or oversized file is. Its reader then reports the cause.
+    let Ok(bytes) = user_file::read_bytes(&file, SITE_BYTES_MAX as u64) else {
+        return Some(file).filter(|file| file.ends_with(SITE_FILE));
+    };
     let text =
         user_file::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned());
 
@@ -103,7 +106,7 @@ pub fn is_for_other_program(file: &Path, has_login: impl Fn(&str) -> bool) -> bo
 /// Returns whether a file is valid YAML without `members` and `groups`, as an Ansible playbook is. An empty or
 /// unreadable file may be a damaged site.
 fn lacks_site_settings(file: &Path) -> bool {
-    let text = user_file::read(file, SIZE_MAX).unwrap_or_default();
+    let text = user_file::read(file, SITE_BYTES_MAX as u64).unwrap_or_default();
     let Ok((root, _)) = read_first(&text) else {
         return false;
     };
@@ -485,6 +488,27 @@ mod tests {
 
         fs::write(root.path().join(SITE_FILE), "name: [\n")?;
         assert!(find_site_file(root.path()).is_some());
+        Ok(())
+    }
+
+    #[test]
+    fn a_large_site_file_is_loaded_or_refused_for_its_size() -> std::io::Result<()> {
+        let root = tempfile::tempdir()?;
+        let path = root.path().join(SITE_FILE);
+        let write = |mib: usize| {
+            let comment = "# comment\n".repeat((mib << 20) / 10);
+            fs::write(&path, format!("{comment}name: a\nmembers: {{}}\n"))
+        };
+
+        write(2)?;
+        assert_eq!(find_site_file(root.path()), Some(path.clone()));
+        assert!(load(&path).is_ok());
+
+        write(17)?;
+        assert_eq!(find_site_file(root.path()), Some(path.clone()));
+        assert_eq!(find_site_file(&path), Some(path.clone()));
+        let refusal = format!("{:?}", load(&path).err());
+        assert!(refusal.contains("16 MiB"), "{refusal}");
         Ok(())
     }
 }

@@ -72,3 +72,11 @@ def test_a_success_that_cannot_be_recorded_is_an_error(site):
     job = start(site, "first")
     assert job.wait(TIMEOUT) == 4 and "another host may repeat it" in job.log()
     assert site.list_jobs() == ["first"]
+
+
+def test_the_name_of_a_skipped_job_cannot_control_the_terminal(site):
+    job = ["with-lock", "/job\x1b[2J", "--once-within", "1h", "--", "true"]
+    site.run(2, *job)
+    printed = site.run(2, *job)
+    assert "/job\\x1b[2J" in printed
+    assert "\x1b" not in printed

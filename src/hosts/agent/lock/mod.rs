@@ -28,7 +28,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use oxetcd_base::api::Api;
-use oxetcd_base::util::escape::escape_controls;
 use oxetcd_client::Client;
 use oxetcd_client::report::Publisher;
 use oxetcd_fleet::report::{DRAINED, HOLDING, Item, Items, Level};
@@ -159,7 +158,7 @@ impl Job<'_> {
         // Do not let a wait for the lock or for the end of a drain make the job due again.
         let period = period + clock::now().saturating_sub(started);
         if let Some(latest) = latest.filter(|latest| latest.age < period) {
-            let (host, seconds) = (escape_controls(&latest.host), latest.age.as_secs());
+            let (host, seconds) = (&latest.host, latest.age.as_secs());
             stderr::line(format_args!(
                 "etcdctl: skipping the job of {}, which succeeded on {host} {seconds} s ago",
                 self.key

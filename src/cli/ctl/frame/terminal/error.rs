@@ -1,6 +1,6 @@
 //! Prints the failure of a command for people.
 
-use std::io::{self, IsTerminal};
+use std::io;
 
 use anstream::{AutoStream, ColorChoice};
 use clap::builder::styling::{AnsiColor, Style};
@@ -14,15 +14,12 @@ const HEADLINE: Style = AnsiColor::Red.on_default().bold();
 
 /// Prints `exit` to stderr. On a terminal, its verdict or else its first line is red, unless `NO_COLOR` is set.
 pub(crate) fn print_error(exit: &Exit) {
-    let mut text = exit.to_text();
-    if io::stderr().is_terminal() {
-        text = String::from(escape_controls(&text));
-    }
+    let text = exit.to_text();
     if exit.code == 0 || AutoStream::choice(&io::stderr()) == ColorChoice::Never {
         return stderr::line(text);
     }
 
-    let mut lines = Vec::from_iter(text.split('\n').map(String::from));
+    let mut lines = Vec::from_iter(escape_controls(&text).split('\n').map(String::from));
     let headline = match exit.verdict {
         Some(_) => lines.last_mut(),
         None => lines.first_mut(),
@@ -30,5 +27,5 @@ pub(crate) fn print_error(exit: &Exit) {
     if let Some(line) = headline {
         *line = format!("{HEADLINE}{line}{HEADLINE:#}");
     }
-    stderr::line(lines.join("\n"));
+    stderr::print(lines.join("\n") + "\n");
 }

@@ -84,6 +84,35 @@ pub(crate) enum Selection {
     All,
 }
 
+/// Returns whether one of the v2 `events` replaces another version of its key than the `known` one. The
+/// hook has then missed a change, which no listing shows any longer.
+pub(super) fn follows_missed_change(events: &[Item], known: &KnownKeys) -> bool {
+    let mut seen = BTreeSet::new();
+
+    events.iter().any(|item| {
+        let Event {
+            node, prev_node, ..
+        } = &item.change.event;
+        let mut directories = node.key.match_indices('/').map(|(end, _)| &node.key[..end]);
+        let has_earlier_event = directories.any(|directory| seen.contains(directory));
+        if !seen.insert(node.key.as_str()) || has_earlier_event || node.dir {
+            return false;
+        }
+
+        match (known.get(&node.key), prev_node) {
+            (Some(known), _) if known.has_failed() || known.index >= node.modified_index => false,
+            (Some(known), Some(previous)) => !is_known(previous, Version::of(previous), known),
+            (Some(_), None) | (None, Some(_)) => true,
+            (None, None) => false,
+        }
+    })
+}
+
+/// Returns whether `node`, which has `version`, is the `known` one. The refresh of a TTL is no change.
+fn is_known(node: &Node, version: Version, known: &Version) -> bool {
+    known.index == version.index || node.ttl.is_some() && known.digest == version.digest
+}
+
 impl Listing {
     /// Builds a listing from the result of a v2 read. `node` is `None` if the key does not exist.
     /// The node's descendants are included only if `recursive` is set.
@@ -306,13 +335,10 @@ impl Listing {
     pub(super) fn differs_from(&self, known: &KnownKeys) -> bool {
         let is_written = |listed: &Listed| {
             let node = &listed.node;
-            let is_known = |version: &Version| {
-                version.index == node.modified_index
-                    || node.ttl.is_some() && version.digest == listed.version().digest
-            };
+            let is_handled = |known| is_known(node, listed.version(), known);
             !node.dir
                 && !self.exempt.contains(&node.key)
-                && !known.get(&node.key).is_some_and(is_known)
+                && !known.get(&node.key).is_some_and(is_handled)
         };
 
         let mut removed = self.missing(known).filter(|key| !known[*key].has_failed());

@@ -49,7 +49,7 @@ impl Skips {
         let time = format_time(self.time);
         let cause = match self.cause {
             SkipCause::History => {
-                "the cluster had dropped their events, so the command ran only for the last change of each key"
+                "the cluster had dropped their events, so the command did not run for each of them"
             }
             SkipCause::Failure => "the command had not succeeded for a change",
         };

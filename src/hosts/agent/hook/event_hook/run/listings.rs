@@ -10,7 +10,7 @@ use super::{RETRY_AFTER, Run};
 use crate::hook::event_hook::catch_up::{self, CatchUp};
 use crate::hook::event_hook::ledger::{KeyUpdate, KnownKeys, Ledger};
 use crate::hook::event_hook::queue::Item;
-use crate::hook::event_hook::relist::{Listing, Selection};
+use crate::hook::event_hook::relist::{Listing, Selection, follows_missed_change};
 use crate::hook::keys::read_error::ReadError;
 use crate::hook::plan::Plan;
 use crate::hook::status::notify::{EXEC_WATCH, Notify};
@@ -199,7 +199,8 @@ impl Run {
         }
 
         // Warn only if keys have changed during the gap, because an idle hook misses nothing in one.
-        if is_same_store && listing.differs_from(self.ledger.known()) {
+        let known = self.ledger.known();
+        if is_same_store && (listing.differs_from(known) || follows_missed_change(&events, known)) {
             self.note_skip(SkipCause::History);
         }
 

@@ -364,6 +364,36 @@ def test_skipped_changes_leave_a_warning(start_host):
     assert 'oxetcd_hook_skips_total{hook="app"} 1' in host.hook("metrics")
 
 
+@pytest.mark.parametrize(("key", "skips"), [("/config/app/a", 1), ("/elsewhere", 0)])
+def test_a_gap_before_the_remaining_events_of_a_key_counts_if_it_has_changed_there(start_host, key, skips):
+    host = start_host("-watch-history", "10")
+    host.put("first", "a")
+    wait_for(lambda: "set a" in read_handled(host), "the hook knows the key")
+    host.process.terminate()
+    host.process.wait(TIMEOUT)
+
+    for number in range(30):
+        request(host.member.as_root(), "PUT", f"/v2/keys{key}", f"value=missed{number}")
+    put_many(host, "a", range(3))
+
+    host.start()
+    wait_for(lambda: (host.folder / "value-a").read_text() == "2", "the hook has caught up")
+    host.wait_for("up to date", None)
+    assert host.read_status().get("skips", {}).get("count", 0) == skips
+
+
+def test_a_frozen_hook_service_is_not_up_to_date(start_host):
+    host = start_host()
+    host.process.send_signal(signal.SIGSTOP)
+    try:
+        assert host.read_status()["status"] == "not responding"
+        assert 'oxetcd_hook_failing{hook="app"} 1' in host.hook("metrics")
+        wait_for(lambda: "hook app on" in capture(host, "status"), "status names the hook", interval=1)
+    finally:
+        host.process.send_signal(signal.SIGCONT)
+    assert host.read_status()["status"] == "up to date"
+
+
 def test_a_log_that_nobody_reads_holds_up_only_the_command_that_fills_it(start_host):
     host = start_host()
     host.process.terminate()

@@ -63,6 +63,7 @@ fn values(hook: &HookStatus, now: u64) -> [(&'static str, u64); 12] {
     let running = hook.running_since.filter(|_| hook.process.is_some());
     let is_held = hook.held.is_some() || hook.is_suspended();
     let is_failing = is_held
+        || hook.is_unresponsive
         || hook.failing.is_some()
         || hook.is_failing_source()
         || hook.cut_off_by.is_some()

@@ -123,6 +123,7 @@ pub(crate) fn quote_output(failure: &ListedFailure) -> impl Iterator<Item = Stri
 pub(crate) fn read_existing(directory: &Path) -> io::Result<Statuses> {
     let mut hooks = status::read_all(directory)?;
     hooks.retain(|name, hook| !hook.is_removed(name));
+    status::mark_unresponsive(&mut hooks);
     Ok(hooks)
 }
 

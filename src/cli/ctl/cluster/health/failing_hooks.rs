@@ -4,7 +4,7 @@ use futures_util::future::join_all;
 
 use oxetcd_agent::hook::status::Condition;
 use oxetcd_fleet::report::view::Host;
-use oxetcd_fleet::report::{Item, is_control};
+use oxetcd_fleet::report::{DEAD, Item, is_control};
 
 use crate::frame::session::Session;
 use crate::hook::status::quote_output;
@@ -13,7 +13,7 @@ use crate::wait::failures::read_failures;
 /// The number of hooks that are listed.
 const HOOKS_MAX: usize = 10;
 
-/// A hook that is failing, has rolled back, or has had to skip changes.
+/// A hook that is failing, has rolled back, no longer reports, or has had to skip changes.
 pub(super) struct FailingHook<'h> {
     pub(super) host: &'h Host,
     pub(super) item: &'h Item,
@@ -53,7 +53,7 @@ fn select(hosts: &[Host]) -> impl Iterator<Item = (&Host, &Item)> {
             .rollouts
             .iter()
             .any(|rollout| rollout.name == item.name);
-        has_failed(item) && !has_rollout || item.has_skipped_changes()
+        has_failed(item) && !has_rollout || item.state == DEAD || item.has_skipped_changes()
     })
 }
 

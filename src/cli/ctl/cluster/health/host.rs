@@ -147,6 +147,10 @@ fn rate(hook: &HookStatus) -> (Level, Option<&'static str>) {
         ),
         Condition::Held => return (Level::Problem, None),
         Condition::Queued => return (Level::Ok, None),
+        Condition::Unresponsive => (
+            Level::Problem,
+            "the hook service hangs or is frozen: see systemctl status etcd-hooks, then systemctl restart etcd-hooks",
+        ),
         Condition::NotRunning if hook.is_dead() => (
             Level::Problem,
             "the process of a hook has died: see journalctl -u etcd-hooks, then systemctl start etcd-hooks",

@@ -4,12 +4,13 @@
 //! - `set` loads hook definitions from files, and `source` loads them from keys.
 //! - `task` runs one hook, and restarts it after an error.
 //! - `removed` stops a hook that is no longer defined, and `removal` decides when it may be retired.
-//!   `retirement` then stops its service and prunes its files.
+//!   `retirement` then stops its service and prunes its files. `forget` later deletes its state.
 //! - `ports` holds back a service whose port is still taken.
 //! - `report_timer` does the work of `etcd-report.timer`, which sends what `file_report` reads.
 //! - `setting_warnings`, `strays` and `unit_watch` report on the hooks' settings, processes and units.
 
 pub mod file_report;
+mod forget;
 mod ports;
 pub(crate) mod removal;
 mod removed;
@@ -38,6 +39,7 @@ use oxetcd_hookfile::schema::directory::{HookDirectory, PrintLine};
 use oxetcd_hookfile::schema::file::{Hook, KeySource};
 use oxetcd_rollout::host::deployer::{Stop, Succession};
 
+use self::forget::forget_removed_hooks;
 use self::removed::{declare_paths, report_removed};
 use self::report_timer::replace_report_timer;
 use self::setting_warnings::log_warnings;
@@ -162,6 +164,8 @@ pub async fn run_hooks(
         result = service.run_until_stopped(shutdown) => result,
         () = Box::pin(watch_units(&notify, &has_started)) => Ok(()),
         () = watch_strays(&notify) => Ok(()),
+        () = status::ping::answer_pings() => Ok(()),
+        () = forget_removed_hooks(&state, &notify) => Ok(()),
         () = replace_report_timer(&state, &notify) => Ok(()),
         () = keep_leaving(&state, &client, &wake, print) => Ok(()),
     };

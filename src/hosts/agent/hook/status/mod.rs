@@ -5,6 +5,7 @@
 //!
 //! - `notify` publishes the statuses, and `report` converts them for the cluster.
 //! - `step_log` and `tail` capture a hook's steps and their last output. `failure_file` keeps that of a failure.
+//! - `ping` finds out whether the process of a status responds.
 //! - `runs` keeps the recent runs of an event hook.
 //! - `hold` reports a hook that is paused because its cluster was replaced, and resumes it.
 //! - `doubts`, `skips`, `source`, `units` and `unstarted` have the other parts of a status.
@@ -13,6 +14,7 @@ mod doubts;
 mod failure_file;
 pub(crate) mod hold;
 pub(crate) mod notify;
+pub(crate) mod ping;
 mod report;
 mod runs;
 pub(crate) mod skips;
@@ -42,6 +44,7 @@ use oxetcd_system::host::procfs::read_stat;
 
 pub use self::doubts::StrayProcess;
 pub use self::failure_file::read_failure;
+pub use self::ping::mark_unresponsive;
 pub use self::report::to_items;
 pub use self::runs::RunLog;
 use self::skips::Skips;
@@ -183,6 +186,9 @@ pub struct HookStatus {
     pub succeeded_at: Option<u64>,
     /// The PID of the process that runs the hook, and its start time in clock ticks since boot.
     pub process: Option<(u32, u64)>,
+    /// Whether that process has not responded to a ping, so that the other fields may be outdated.
+    #[serde(skip)]
+    pub is_unresponsive: bool,
     /// Whether the hook's process is expected to be running. If so, a missing process is a fault.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub should_run: bool,
@@ -275,6 +281,8 @@ pub struct Failing {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Condition {
     NotRunning,
+    /// The hook's process exists, but hangs or is frozen.
+    Unresponsive,
     /// The hook cannot reach the cluster, cannot read its keys, or has not read them yet.
     Waiting,
     /// The hook is paused, for one of two reasons: the host now uses a new cluster that lacks the
@@ -300,6 +308,7 @@ impl Condition {
     pub fn name(self) -> &'static str {
         match self {
             Self::NotRunning => NOT_RUNNING,
+            Self::Unresponsive => "not responding",
             Self::Waiting => "waiting for the cluster",
             Self::Held => "held",
             Self::Failing => FAILING,
@@ -320,6 +329,7 @@ impl HookStatus {
     pub fn condition(&self) -> Condition {
         match self {
             Self { process: None, .. } => Condition::NotRunning,
+            _ if self.is_unresponsive => Condition::Unresponsive,
             Self { stopped: true, .. } => Condition::Stopped,
             Self { held: Some(_), .. } => Condition::Held,
             _ if self.is_suspended() => Condition::Held,
@@ -611,6 +621,7 @@ pub fn summarize(hooks: &Statuses, now: u64) -> String {
     }
 
     for condition in [
+        Condition::Unresponsive,
         Condition::Waiting,
         Condition::NotRunning,
         Condition::Partial,

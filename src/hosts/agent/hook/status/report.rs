@@ -152,9 +152,12 @@ impl HookStatus {
 impl Condition {
     fn level(self) -> Level {
         match self {
-            Self::Waiting | Self::Held | Self::Failing | Self::Stopped | Self::RolledBack => {
-                Level::Problem
-            }
+            Self::Unresponsive
+            | Self::Waiting
+            | Self::Held
+            | Self::Failing
+            | Self::Stopped
+            | Self::RolledBack => Level::Problem,
             Self::NotRunning | Self::Partial | Self::Halted => Level::Warning,
             Self::Running | Self::Queued | Self::UpToDate => Level::Ok,
         }

@@ -36,6 +36,7 @@ use self::note::{Definition, Note, State, to_path, to_record_path};
 pub(super) use self::rules::Presence;
 use self::rules::{HookFacts, HostHooks};
 use self::task::RemovalTask;
+use super::forget;
 use super::set::HookSet;
 use super::source::Departure;
 use crate::hook::process::shutdown::Stage;
@@ -174,6 +175,7 @@ impl Removals {
     /// Records that a hook starts. Keeps the text of a hook file with `prune`, for its retirement.
     pub(super) fn note_defined(&mut self, name: &str, hook: &Hook) {
         self.remains.forget(name);
+        self.warn_if_unsaved(name, forget::mark_present(&self.state, name));
 
         // An event hook has no files, so those of a state hook that it replaces are leftovers.
         if !hook.is_by_state() {
@@ -246,6 +248,11 @@ impl Removals {
     pub(crate) fn end(&mut self, name: &str) {
         self.note_leftovers(name);
         self.notify.remove(name);
+
+        // A disabled hook keeps its state, so that it can catch up whenever it returns.
+        if !self.is_set_aside(name) {
+            self.warn_if_unsaved(name, forget::mark_gone(&self.state, name));
+        }
     }
 
     fn note_leftovers(&mut self, name: &str) {

@@ -138,7 +138,9 @@ fn to_stage(status: &HookStatus) -> HookStage {
         Condition::Waiting | Condition::Queued => HookStage::Waiting,
         Condition::Running if status.is_about_to_run() => HookStage::Waiting,
         Condition::Running => HookStage::Changing,
-        Condition::NotRunning | Condition::Held | Condition::Halted => HookStage::Unable,
+        Condition::NotRunning | Condition::Unresponsive | Condition::Held | Condition::Halted => {
+            HookStage::Unable
+        }
         Condition::Failing | Condition::Stopped | Condition::RolledBack => HookStage::Failed,
     }
 }

@@ -177,7 +177,7 @@ def test_a_wait_names_a_stopped_unit_and_fails_for_a_crashed_one(programs, proce
     ctl = site.member.ctl
     ctl("role", "grant", "production.host", "--path", "/units/*", "--read")
 
-    actions = {"stopped": {"restart": "stopped"}, "crashed": {"command": "systemctl try-restart crashed"}}
+    actions = {"stopped": {"restart": "stopped"}, "crashed": {"command": "systemctl start --no-block crashed"}}
     (host.root / "run/crashed.service.properties").write_text("ActiveState=failed\nSubState=failed\nResult=exit-code\n")
     for name, action in actions.items():
         write_private(host.root / f"etc/systemd/system/{name}.service", "[Service]\nExecStart=/bin/true\n")

@@ -12,7 +12,7 @@
 pub(crate) mod balancer;
 pub(crate) mod deploy;
 pub(crate) mod durability;
-mod loading;
+pub(crate) mod loading;
 pub(crate) mod setup;
 pub(crate) mod site;
 pub(crate) mod units;

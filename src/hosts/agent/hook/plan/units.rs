@@ -6,12 +6,22 @@ use std::sync::Arc;
 
 use tokio::sync::Mutex;
 
+use super::state::StatePlan;
 use crate::hook::output::Signature;
 
-/// The activation that replaces the hook's command in one turn.
+impl StatePlan {
+    /// Returns the decisions of the present turn if the unit planner takes the place of the hook's command.
+    pub(crate) fn find_planner_turn(&self) -> Option<&UnitTurn> {
+        self.unit_turn.as_deref().filter(|turn| !turn.runs_command)
+    }
+}
+
+/// The decisions about a hook's units for one turn.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct UnitTurn {
     pub(crate) change: UnitChange,
+    /// Whether the hook's command restarts or reloads the units. Otherwise the unit planner takes its place.
+    pub(crate) runs_command: bool,
     /// Whether the turn interrupts the service, so that the host leaves its balancers.
     pub(crate) withdraws: bool,
     /// Whether all listed units are running, and keep running.
@@ -24,7 +34,7 @@ pub(crate) struct UnitTurn {
 /// The planner's input: a service's units, its files, and the paths that have changed.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct UnitChange {
-    /// The units of `restart` or `reload`, in their order.
+    /// The units that the hook restarts or reloads, in their order.
     pub(crate) listed: Vec<String>,
     /// All paths of the service.
     pub(crate) shipped: BTreeSet<PathBuf>,
@@ -39,6 +49,10 @@ pub(crate) struct UnitChange {
     pub(crate) is_hand_written: bool,
     /// The units that ran before the change, and that a failed attempt may have stopped.
     pub(crate) ran_before: BTreeSet<String>,
+    /// The listed units that the change creates. They are enabled and started even for a hand-written hook.
+    pub(crate) created: BTreeSet<String>,
+    /// Whether the turn returns to the last good files, and so may remove a listed unit.
+    pub(crate) is_return: bool,
     /// The parts that a listed unit wanted before the change, and that it may no longer want afterwards.
     pub(crate) droppable: BTreeSet<String>,
 }

@@ -54,6 +54,9 @@ pub(crate) struct SiteRecord {
     /// The units that ran before the pending change, and that nothing else would start again.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) running_units: BTreeSet<String>,
+    /// The units of `restart` or `reload` that the pending change creates, and so must enable and start.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) created_units: BTreeSet<String>,
     /// Whether only `changed_paths` call for the pending command, and all of them ask for a reload.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) needs_only_reload: bool,
@@ -130,7 +133,7 @@ mod tests {
 
     #[test]
     fn the_stored_form_is_read_and_written_whole() {
-        let stored = r#"{"address":"10.0.0.4","acted_at":7,"announcer":{"name":"etcd-announce@p.edge.service","digest":"ab","host":{"name":"h4","address":"10.0.0.4"}},"stopped_announcers":["/etc/etcd/announce.d/edge.conf"],"backends":{"shop":{"h2":"10.0.0.2:8000"}},"cluster":"ef","inputs":"cd","owes_reload":true,"unit_before":"healthy","was_unit_off":true,"reversals":{"nginx.service":"disable"},"new_packages":["nginx"],"changed_paths":["/etc/a"],"contact":[{"inbound":"client"},{"outbound":"peer"}],"has_failed_undo":true,"running_units":["a.socket"],"needs_only_reload":true,"inherited_start_commands":"ab"}"#;
+        let stored = r#"{"address":"10.0.0.4","acted_at":7,"announcer":{"name":"etcd-announce@p.edge.service","digest":"ab","host":{"name":"h4","address":"10.0.0.4"}},"stopped_announcers":["/etc/etcd/announce.d/edge.conf"],"backends":{"shop":{"h2":"10.0.0.2:8000"}},"cluster":"ef","inputs":"cd","owes_reload":true,"unit_before":"healthy","was_unit_off":true,"reversals":{"nginx.service":"disable"},"new_packages":["nginx"],"changed_paths":["/etc/a"],"contact":[{"inbound":"client"},{"outbound":"peer"}],"has_failed_undo":true,"running_units":["a.socket"],"created_units":["b.service"],"needs_only_reload":true,"inherited_start_commands":"ab"}"#;
         let record: SiteRecord = serde_json::from_str(stored).expect("a record");
         assert_eq!(serde_json::to_string(&record).expect("JSON"), stored);
 

@@ -339,6 +339,7 @@ impl RenderRecord {
         self.working.clear();
         self.site.changed_paths.clear();
         self.site.running_units.clear();
+        self.site.created_units.clear();
         self.site.needs_only_reload = false;
         self.site.has_failed_undo = false;
         self.forget_services();

@@ -24,6 +24,7 @@ use super::verify::verify;
 use super::{Applier, ApplyError};
 use crate::announce::withhold::Selection;
 use crate::health::HealthTracker;
+use crate::hook::install::loading::units::SURVIVAL_TIME;
 use crate::hook::output::is_in_place;
 use crate::hook::plan::state::StatePlan;
 use crate::hook::process::command::Outcome;
@@ -436,12 +437,14 @@ impl Applier {
         });
 
         let hook = &self.plan.hook;
-        // A turn of the unit planner limits each of its steps by itself.
-        let command_timeout = match self.plan.unit_turn {
-            Some(_) => Duration::MAX,
-            None => self.plan.spec.timeout.unwrap_or_default(),
-        };
         let unit_turn = self.plan.unit_turn.as_ref();
+        let timeout = self.plan.spec.timeout.unwrap_or_default();
+        let command_timeout = match unit_turn {
+            Some(turn) if turn.runs_command => timeout.saturating_add(SURVIVAL_TIME),
+            // A turn of the unit planner limits each of its steps by itself.
+            Some(_) => Duration::MAX,
+            None => timeout,
+        };
         let runs_before_start = unit_turn.is_some_and(|turn| turn.runs_before_start);
 
         TurnPlan {

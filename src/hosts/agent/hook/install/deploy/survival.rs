@@ -1,10 +1,11 @@
-//! Watches the units in `reload` or `restart` during a hold, so that a late crash fails the turn even
-//! if the hook has no `verify`.
+//! Watches the units that a hook restarts or reloads during a hold, so that a late crash fails the turn
+//! even if the hook has no `verify`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use oxetcd_fleet::rollout::advice::quote;
+use oxetcd_hookfile::loaded_units::list_named_units;
 
 use super::ApplyError;
 use crate::hook::install::units::owned_units::has_systemd;
@@ -63,11 +64,13 @@ pub(crate) async fn has_lost_unit(plan: &StatePlan, ran_before: &BTreeSet<String
         .any(|unit| unit.is_recovering() || unit.has_crashed_since(unit.restarts))
 }
 
-/// Reads the units in `reload` or `restart`. Returns none if systemd does not report them.
+/// Reads the units that a hand-written hook restarts or reloads. Returns none if systemd does not report them.
 pub(crate) async fn read_named_units(plan: &StatePlan) -> Vec<UnitState> {
-    let (Some(action), true) = (&plan.hook.turn.unit_action, has_systemd()) else {
+    let names = list_named_units(&plan.hook);
+    if names.is_empty() || plan.is_service() || !has_systemd() {
         return Vec::new();
-    };
-    let names = Vec::from_iter(action.units.iter().map(String::as_str));
+    }
+
+    let names = Vec::from_iter(names.iter().map(String::as_str));
     UnitState::read_all(&names).await.unwrap_or_default()
 }

@@ -309,11 +309,6 @@ impl Applier {
     /// Stops the units whose files a rollback is about to remove. They would keep running, possibly
     /// on the port of a restored unit.
     pub(crate) async fn stop_added_units(&self) -> Result<(), ApplyError> {
-        // Without `prune`, a hook leaves its units to its own command.
-        if !self.plan.prunes() {
-            return Ok(());
-        }
-
         // Ignore an error, because `restore` reads the same files and reports it.
         let good = self.load_good_files().await.unwrap_or_default();
         let added = good.without_taken(&self.plan).list_added(&self.plan);

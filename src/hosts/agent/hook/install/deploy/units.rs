@@ -1,20 +1,21 @@
 //! Decides, before a hook takes its turn, what that turn does to the units.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use oxetcd_fleet::rollout::UntriedSteps;
 use oxetcd_hookfile::loaded_units::list_named_units;
 use oxetcd_hookfile::schema::site::is_announcer_path;
-use oxetcd_hookfile::units::asks_for_reload;
+use oxetcd_hookfile::units::{asks_for_reload, needs_daemon_reload};
 use oxetcd_hookfile::wanted::Rendered;
 
+use super::survival::read_named_units;
 use super::{Applier, ApplyError, request_or_postpone};
 use crate::hook::install::loading::units::activate;
 use crate::hook::install::units::find_units;
-use crate::hook::install::units::owned_units::has_systemd;
-use crate::hook::output::is_in_place;
+use crate::hook::install::units::owned_units::{has_systemd, is_created_by};
+use crate::hook::output::{NewFile, is_in_place};
 use crate::hook::plan::state::StatePlan;
 use crate::hook::plan::units::{UnitChange, UnitTurn};
 use crate::hook::record::state_file::RenderRecord;
@@ -22,9 +23,13 @@ use crate::hook::record::undo;
 use crate::systemd::UnitState;
 
 impl StatePlan {
-    /// Returns whether the unit planner takes the place of the hook's command.
     fn plans_units(&self) -> bool {
-        self.is_service() || self.hook.turn.unit_action.is_some()
+        self.is_service() || !list_named_units(&self.hook).is_empty()
+    }
+
+    /// Returns whether the hook's own command, and not the unit planner, acts on its units.
+    fn runs_command(&self) -> bool {
+        !self.is_service() && self.hook.turn.unit_action.is_none()
     }
 
     pub(crate) fn has_before_start(&self) -> bool {
@@ -95,7 +100,7 @@ impl StatePlan {
             enables: self.is_service(),
             is_hand_written: !self.is_service(),
             ran_before,
-            droppable: BTreeSet::new(),
+            ..UnitChange::default()
         }
     }
 }
@@ -128,6 +133,26 @@ impl RenderRecord {
 }
 
 impl Applier {
+    /// Records the units of `restart` or `reload` that the `new` files create, so that a retry also starts them.
+    pub(crate) async fn note_created_units(&mut self, new: &[NewFile]) {
+        if !self.record.is_command_pending {
+            self.record.site.created_units.clear();
+        }
+
+        let added = new.iter().filter(|file| file.old_digest.is_none());
+        let mut added = BTreeSet::from_iter(added.map(|file| file.dest.clone()));
+        added.retain(|path| needs_daemon_reload(path));
+        if added.is_empty() || self.plan.runs_command() {
+            return;
+        }
+
+        for unit in read_named_units(&self.plan).await {
+            if is_created_by(&unit, &added, Path::exists) {
+                self.record.site.created_units.insert(unit.name);
+            }
+        }
+    }
+
     /// Switches to the plan for one turn. `index` is that of the keys that the
     /// turn applies, or `None` if it returns to the last good files.
     pub(crate) async fn plan_units(&mut self, index: Option<u64>) -> Result<(), ApplyError> {
@@ -137,6 +162,11 @@ impl Applier {
 
         // Judge by the units as they are now, because the host must withdraw before it replaces a file.
         let mut change = self.plan.to_unit_change(&self.record);
+        change.is_return = index.is_none();
+        if !change.is_return {
+            change.created.clone_from(&self.record.site.created_units);
+        }
+
         let mut units = Vec::new();
         if has_systemd() {
             units = find_units(&change).await.unwrap_or_default();
@@ -150,14 +180,16 @@ impl Applier {
         // can leave them stopped.
         let mut running = change.ran_before.clone();
         for unit in &units {
-            if change.droppable.contains(&unit.name) {
+            if change.droppable.contains(&unit.name) || change.created.contains(&unit.name) {
                 continue;
             }
             if !unit.is_listed && unit.is_active() {
                 change.ran_before.insert(unit.name.clone());
                 running.insert(unit.name.clone());
             } else if unit.is_listed && change.leaves_stopped(unit) {
-                self.log(&unit.describe_absence());
+                if !self.plan.runs_command() {
+                    self.log(&unit.describe_absence());
+                }
             } else if unit.is_listed && change.is_hand_written && !unit.is_missing {
                 running.insert(unit.name.clone());
             }
@@ -169,6 +201,7 @@ impl Applier {
         }
         let turn = UnitTurn {
             change,
+            runs_command: self.plan.runs_command(),
             withdraws: self.plan.hook.turn.withdraws,
             ..UnitTurn::default()
         };
@@ -262,6 +295,7 @@ impl Applier {
         plan.unit_turn = Some(Arc::new(UnitTurn {
             withdraws,
             only_reloads: !withdraws && !units.is_empty() && !units.iter().any(must_start),
+            runs_command: false,
             runs_before_start,
             changed_parts,
             change,

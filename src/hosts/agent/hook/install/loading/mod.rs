@@ -4,9 +4,11 @@
 //! `systemctl reload` only sends a signal to nginx or HAProxy, which may keep its old configuration.
 //!
 //! - `units` starts, restarts and reloads the units in `reload` or `restart`.
+//! - `command` guards the units that the hook's command restarts or reloads.
 //! - `reload` waits for the result of a balancer's reload.
 //! - `master` inspects a balancer's processes.
 
+pub(crate) mod command;
 mod master;
 mod reload;
 pub(crate) mod units;
@@ -17,8 +19,9 @@ use std::sync::Arc;
 use oxetcd_fleet::report::TurnStep;
 use oxetcd_hookfile::loaded_units::list_named_units;
 
+use self::command::run_with_guards;
 use self::reload::ReloadWatch;
-use self::units::activate;
+use self::units::{activate, clear_start_limits};
 use super::deploy::runner::CommandRunner;
 use super::setup;
 use super::units::owned_units::has_systemd;
@@ -26,7 +29,6 @@ use super::units::unit_files::find_stale;
 use crate::hook::plan::state::StatePlan;
 use crate::hook::plan::units::UnitTurn;
 use crate::hook::process::command::{CommandSpec, Outcome};
-use crate::systemd::run_systemctl;
 
 /// Runs the hook's command `spec`, which may be empty, and waits until its effects are loaded. The
 /// new files must already be in place.
@@ -76,7 +78,7 @@ async fn run_script(
 
 /// Makes systemd read the new files, runs `spec` or activates the hook's units, and confirms the result.
 async fn load(plan: &StatePlan, spec: CommandSpec, runner: &CommandRunner) -> Result<(), Outcome> {
-    let turn = plan.unit_turn.as_deref();
+    let turn = plan.find_planner_turn();
     let output = &runner.output;
     if !spec.words.is_empty() {
         output.begin_step(name_step(plan));
@@ -94,17 +96,25 @@ async fn load(plan: &StatePlan, spec: CommandSpec, runner: &CommandRunner) -> Re
     let preparing = async {
         let unread = plan.unit_files.load(&dests, &words).await;
         if turn.is_none() {
-            // Clear the start limits, which would block a start. This fails for an unloaded unit.
-            for unit in plan.hook.site_units() {
-                run_systemctl(&["reset-failed", "--", unit]).await;
-            }
+            clear_start_limits(plan.hook.site_units().iter().map(String::as_str)).await;
         }
         (unread, ReloadWatch::start_all(&dests, &line).await)
     };
     let (unread, reloads) = runner.supervise(None, Box::pin(preparing)).await?;
 
     let watched = Vec::from_iter(reloads.iter().map(ReloadWatch::to_service_name));
-    match turn {
+    match plan.unit_turn.as_deref() {
+        Some(turn) if turn.runs_command => {
+            let units = plan.hook.list_loaded_units();
+            Box::pin(run_with_guards(
+                spec,
+                &units,
+                &turn.change,
+                &watched,
+                runner,
+            ))
+            .await?;
+        }
         Some(turn) => Box::pin(activate(&turn.change, &watched, timeout, runner)).await?,
         None => run_if_any(spec, runner).await?,
     }
@@ -124,7 +134,7 @@ async fn load(plan: &StatePlan, spec: CommandSpec, runner: &CommandRunner) -> Re
 }
 
 fn name_step(plan: &StatePlan) -> TurnStep {
-    match &plan.unit_turn {
+    match plan.find_planner_turn() {
         Some(_) if list_named_units(&plan.hook).is_empty() => TurnStep::Command,
         Some(turn) if turn.describe_reload().is_some() => TurnStep::Reload,
         Some(_) => TurnStep::Restart,

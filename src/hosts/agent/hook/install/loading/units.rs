@@ -14,7 +14,7 @@ use crate::hook::process::command::Outcome;
 use crate::systemd::{UnitState, run_systemctl};
 
 /// The time for which the unit of a hand-written hook must survive its start or reload.
-const SURVIVAL_TIME: Duration = Duration::from_secs(1);
+pub(crate) const SURVIVAL_TIME: Duration = Duration::from_secs(1);
 
 /// Starts, restarts or reloads the units. systemd must have read their new files.
 ///
@@ -32,13 +32,8 @@ pub(crate) async fn activate(
     };
     let calls = change.plan(&units);
 
-    // Clear the start limits, which would block a rollback. This fails for an unloaded unit.
     let names = BTreeSet::from_iter(calls.iter().flat_map(|call| &call.units));
-    if !names.is_empty() {
-        let mut arguments = vec!["reset-failed", "--"];
-        arguments.extend(names.into_iter().map(String::as_str));
-        run_systemctl(&arguments).await;
-    }
+    clear_start_limits(names.into_iter().map(String::as_str)).await;
 
     // The number of automatic restarts of each unit at the end of its call. `reset-failed` has cleared
     // that counter, but a unit in a crash loop can have restarted again since.
@@ -77,11 +72,25 @@ pub(crate) async fn activate(
         }
     }
 
-    if change.is_hand_written {
-        let outcome = Box::pin(confirm_survival(&calls, &units, watched, &restarts_before)).await;
-        outcome.require_success()?;
+    let is_unconfirmed = |unit: &UnitState| {
+        let is_watched = unit.can_reload && watched.contains(&unit.name);
+        let mut unit_calls = calls.iter().filter(|call| call.units.contains(&unit.name));
+        unit.is_listed && unit_calls.any(|call| call.verb != UnitVerb::Reload || !is_watched)
+    };
+    restarts_before.retain(|name, _| {
+        units
+            .iter()
+            .any(|unit| unit.name == *name && is_unconfirmed(unit))
+    });
+    Box::pin(confirm_survival(&restarts_before)).await
+}
+
+/// Clears the start limits of `units`, which would block a rollback. This fails for an unloaded unit.
+pub(super) async fn clear_start_limits(units: impl Iterator<Item = &str>) {
+    let units = Vec::from_iter(units);
+    if !units.is_empty() {
+        run_systemctl(&[&["reset-failed", "--"], &units[..]].concat()).await;
     }
-    Ok(())
 }
 
 /// Adds the unit to the exit status of a failed call for `names`.
@@ -104,36 +113,28 @@ fn name_unit(outcome: Outcome, verb: UnitVerb, names: &[String], units: &[UnitSt
     Outcome::ExitedBecause { code, cause }
 }
 
-/// Fails if a listed unit dies right after `calls`. `systemctl` succeeds before the program has read its
+/// Fails if a unit dies right after its start or reload. `systemctl` succeeds before the program has read its
 /// configuration if the unit has `Type=simple`, or if its reload only sends a signal.
-async fn confirm_survival(
-    calls: &[Call],
-    units: &[UnitState],
-    watched: &[String],
-    restarts_before: &BTreeMap<&str, u32>,
-) -> Outcome {
-    let is_unconfirmed = |unit: &&UnitState| {
-        let is_watched = unit.can_reload && watched.contains(&unit.name);
-        let mut unit_calls = calls.iter().filter(|call| call.units.contains(&unit.name));
-        unit.is_listed && unit_calls.any(|call| call.verb != UnitVerb::Reload || !is_watched)
-    };
-    let unconfirmed = Vec::from_iter(units.iter().filter(is_unconfirmed));
-    if !unconfirmed.is_empty() {
+///
+/// `restarts_before` has the units, each with its number of automatic restarts so far.
+pub(super) async fn confirm_survival(restarts_before: &BTreeMap<&str, u32>) -> Result<(), Outcome> {
+    if !restarts_before.is_empty() {
         tokio::time::sleep(SURVIVAL_TIME).await;
     }
 
-    for unit in unconfirmed {
-        let name = &unit.name;
+    for (name, restarts) in restarts_before {
         let Some(state) = UnitState::query(name).await else {
-            return Outcome::Lost(format!("systemd does not report the state of {name}"));
+            return Err(Outcome::Lost(format!(
+                "systemd does not report the state of {name}"
+            )));
         };
 
-        if state.has_crashed_since(restarts_before.get(name.as_str()).map_or(0, |count| *count)) {
-            return Outcome::NotLoaded(format!(
+        if state.has_crashed_since(*restarts) {
+            return Err(Outcome::NotLoaded(format!(
                 "{name} has failed right after its start or reload; see journalctl -u {}",
                 quote(name)
-            ));
+            )));
         }
     }
-    Outcome::Exited(0)
+    Ok(())
 }

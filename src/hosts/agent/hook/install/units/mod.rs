@@ -16,10 +16,11 @@ pub(crate) mod unit_files;
 pub(crate) mod unit_states;
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use oxetcd_hookfile::schema::file::Hook;
 
+use self::owned_units::is_created_by;
 use self::plan::UnitVerb;
 use crate::hook::plan::units::UnitChange;
 use crate::systemd::UnitState;
@@ -70,15 +71,14 @@ pub async fn warn_of_units(hook: &Hook) -> Vec<String> {
     };
 
     let names = Vec::from_iter(action.units.iter().map(String::as_str));
+    let dests = BTreeSet::from_iter(hook.list_dests().map(PathBuf::from));
     let mut warnings = Vec::new();
     for unit in UnitState::read_all(&names).await.unwrap_or_default() {
         let name = &unit.name;
         if unit.is_missing {
-            warnings.push(unit.describe_absence());
-        } else if action.reloads && is_reload_futile(name, hook) {
-            warnings.push(format!(
-                "a reload of {name} does not read its configuration; write `restart`"
-            ));
+            if !is_created_by(&unit, &dests, Path::exists) {
+                warnings.push(unit.describe_absence());
+            }
         } else if unit.is_turned_off() && !unit.is_oneshot && hook.verify.is_some() {
             let stopped = unit.describe_absence();
             warnings.push(format!(
@@ -91,14 +91,6 @@ pub async fn warn_of_units(hook: &Hook) -> Vec<String> {
         }
     }
     warnings
-}
-
-/// Returns whether `unit` is known to ignore a file of `hook` at a reload. systemd cannot tell that.
-fn is_reload_futile(unit: &str, hook: &Hook) -> bool {
-    // On SIGHUP, dnsmasq reads only its lists of hosts and servers: dnsmasq(8).
-    let is_configuration =
-        |dest: PathBuf| dest.starts_with("/etc/dnsmasq.d") || dest.starts_with("/etc/dnsmasq.conf");
-    unit == "dnsmasq.service" && hook.list_dests().map(PathBuf::from).any(is_configuration)
 }
 
 /// Returns the listed units in their order, and then the other units that the change concerns.

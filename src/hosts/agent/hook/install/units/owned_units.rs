@@ -5,9 +5,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use oxetcd_base::util::unit_file::list_directives;
-use oxetcd_hookfile::units::{SHARED_TYPES, UNIT_DIRECTORIES, is_shared_type, needs_daemon_reload};
+use oxetcd_hookfile::units::{
+    SHARED_TYPES, UNIT_DIRECTORIES, UnitFile, is_shared_type, needs_daemon_reload,
+};
 
-use crate::systemd::reload_daemon;
+use crate::systemd::{UnitState, reload_daemon};
 
 /// The directory that exists only if systemd has booted the host.
 const SYSTEMD_MARKER: &str = "/run/systemd/system";
@@ -78,10 +80,8 @@ fn select_units(pruned: &[PathBuf], exists: impl Fn(&Path) -> bool) -> Vec<Strin
                 .position(|stopped| *stopped == kind)
         {
             // A file that only overrides a package's unit has not created that unit.
-            let mut places = UNIT_DIRECTORIES
-                .iter()
-                .map(|other| Path::new(other).join(name));
-            if !places.any(|place| !pruned.contains(&place) && exists(&place)) {
+            let stays = |place: &Path| !pruned.iter().any(|file| file == place) && exists(place);
+            if !has_other_file(name, stays) {
                 let rank = if name.starts_with(ANNOUNCER) {
                     0
                 } else {
@@ -94,6 +94,32 @@ fn select_units(pruned: &[PathBuf], exists: impl Fn(&Path) -> bool) -> Vec<Strin
 
     units.sort();
     units.into_iter().map(|(_, unit)| unit).collect()
+}
+
+/// Returns whether one of the `added` files creates `unit`, and does not merely override another file.
+///
+/// The state of `unit` cannot tell, because the files may be in place already for the hook's `check`.
+pub(crate) fn is_created_by(
+    unit: &UnitState,
+    added: &BTreeSet<PathBuf>,
+    exists: impl Fn(&Path) -> bool,
+) -> bool {
+    let mut files = added
+        .iter()
+        .filter_map(|path| UnitFile::parse_installed(path));
+    let Some(file) = files.find(|file| !file.is_drop_in && file.configures(&unit.name)) else {
+        return false;
+    };
+
+    let had_file =
+        |name: &str| has_other_file(name, |place| !added.contains(place) && exists(place));
+    !unit.is_running() && !had_file(&unit.name) && !had_file(&file.unit)
+}
+
+/// Returns whether `is_other` accepts one of the paths at which systemd looks for the file of `unit`.
+fn has_other_file(unit: &str, is_other: impl Fn(&Path) -> bool) -> bool {
+    let mut directories = UNIT_DIRECTORIES.iter();
+    directories.any(|directory| is_other(&Path::new(directory).join(unit)))
 }
 
 /// Makes systemd forget the `pruned` unit files and drop-ins.
@@ -112,6 +138,61 @@ pub(crate) fn to_service(unit: &str) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_first_file_of_a_unit_creates_it() {
+        let exists =
+            |path: &Path| path.starts_with("/usr/lib") && path.to_string_lossy().contains("ssh");
+
+        for (name, state, added, expected) in [
+            (
+                "a.service",
+                "inactive",
+                "/etc/systemd/system/a.service",
+                true,
+            ),
+            (
+                "a@1.service",
+                "inactive",
+                "/etc/systemd/system/a@.service",
+                true,
+            ),
+            (
+                "a.service",
+                "inactive",
+                "/etc/containers/systemd/a.container",
+                true,
+            ),
+            (
+                "a.service",
+                "active",
+                "/etc/systemd/system/a.service",
+                false,
+            ),
+            (
+                "a.service",
+                "inactive",
+                "/etc/systemd/system/b.service",
+                false,
+            ),
+            (
+                "a.service",
+                "inactive",
+                "/etc/systemd/system/a.service.d/a.conf",
+                false,
+            ),
+            (
+                "ssh.service",
+                "inactive",
+                "/etc/systemd/system/ssh.service",
+                false,
+            ),
+        ] {
+            let unit = UnitState::parse(&format!("Id={name},ActiveState={state}"));
+            let found = is_created_by(&unit, &BTreeSet::from([added.into()]), exists);
+            assert_eq!(found, expected, "{name} {state} {added}");
+        }
+    }
 
     #[test]
     fn only_created_units_are_stopped_and_their_announcers_first() {

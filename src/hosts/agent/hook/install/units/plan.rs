@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use oxetcd_hookfile::loaded_units::is_ignored_at_reload;
 use oxetcd_hookfile::units::UnitFile;
 
 use super::owned_units::ANNOUNCER;
@@ -162,7 +163,23 @@ impl UnitChange {
 
     /// Returns whether `unit` must stay stopped, because this change is not what has stopped it.
     pub(crate) fn leaves_stopped(&self, unit: &UnitState) -> bool {
-        self.is_hand_written && unit.is_turned_off() && !self.ran_before.contains(&unit.name)
+        let must_run = self.ran_before.contains(&unit.name) || self.created.contains(&unit.name);
+        self.has_removed(unit) || self.is_hand_written && unit.is_turned_off() && !must_run
+    }
+
+    /// Returns whether a rollback of a hand-written hook has removed the file that created `unit`.
+    pub(crate) fn has_removed(&self, unit: &UnitState) -> bool {
+        let has_file = self.shipped.iter().any(|path| is_file_of(path, unit));
+        self.is_hand_written && self.is_return && unit.is_missing && has_file
+    }
+
+    /// Returns whether a reload would not give the running `unit` its changed files.
+    pub(crate) fn needs_new_process(&self, unit: &UnitState) -> bool {
+        // A process in a crash loop may be about to fail on the files that it has started with.
+        let may_be_doomed = self.is_hand_written && unit.is_recovering();
+        let mut paths = self.changed.iter();
+        let ignores_reload = paths.any(|path| is_ignored_at_reload(&unit.name, path));
+        unit.is_running() && (self.changes(unit) || ignores_reload || may_be_doomed)
     }
 
     /// Returns whether a changed file has settings of `unit`.
@@ -190,7 +207,8 @@ impl UnitChange {
             "static" | "transient" => false,
             _ => true,
         };
-        self.enables && unit.is_listed && can_enable
+        let must_enable = self.enables || self.created.contains(&unit.name);
+        must_enable && unit.is_listed && can_enable
     }
 
     /// Lists the sockets that must open again, and their services. systemd refuses to start a socket
@@ -243,10 +261,7 @@ impl UnitChange {
         let listed = || units.iter().filter(|other| other.is_listed);
         let has_listed_socket = listed().any(|socket| socket.listens_for(&unit.name));
         if unit.is_listed || has_listed_socket && is_in_use {
-            // A process in a crash loop may be about to fail on the files that it has started with.
-            let may_be_doomed = self.is_hand_written && unit.is_recovering();
-            let needs_new_process = unit.is_running() && (self.changes(unit) || may_be_doomed);
-            let may_reload = self.reloads && !needs_new_process;
+            let may_reload = self.reloads && !self.needs_new_process(unit);
             return Some(if may_reload {
                 UnitVerb::Reload
             } else {

@@ -41,6 +41,7 @@ fn plan(units: &[UnitState], changed: &[&str], reloads: bool) -> String {
         is_hand_written: false,
         droppable: BTreeSet::new(),
         ran_before: BTreeSet::from(["lost.service", "lost.socket"].map(String::from)),
+        ..UnitChange::default()
     };
 
     let calls = change.plan(units).into_iter();

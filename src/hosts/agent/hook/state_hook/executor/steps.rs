@@ -413,6 +413,8 @@ impl Executor {
             return self.applier.plan_units(None).await;
         };
 
+        Box::pin(self.applier.note_created_units(&change.new)).await;
+
         let mut paths = BTreeSet::from_iter(change.new.iter().map(|file| file.dest.clone()));
         if trial.terms.restart.is_some() || trial.terms.update == Update::Drift {
             // Include the restored paths, because a unit with `reload` must restart for its unit file.

@@ -3,7 +3,6 @@
 The case `hooks` of tests/system runs `reload` and `restart` on real systemd.
 """
 
-import json
 import os
 import pwd
 import shutil
@@ -12,7 +11,6 @@ import tempfile
 from pathlib import Path
 
 import pytest
-from fixture.hook_group import HOOKS, HookGroup
 from fixture.hooks import HookHost
 from fixture.processes import TIMEOUT, wait_for
 
@@ -51,18 +49,6 @@ def test_unwatched_keys_are_named_everywhere(programs, processes, endpoint, api)
     host.configure(command="date", recursive=True, **EVENT_HOOK)
     wait_for(lambda: "watched" not in host.hook("status"), "the warning ends")
     assert read_all(*check) == ""
-
-
-def test_fragile_commands_get_a_warning_that_fails_nothing(programs, processes):
-    group = HookGroup(programs, processes, "v2")
-    hook = json.dumps({"key": "/config/other", "command": "date\nsystemctl restart oxetcd-test"})
-    draft = processes.folder / "app.yaml"
-    draft.write_text(hook)
-
-    for arguments in ["hook", "check", draft], ["apply", "--strict", group.write({}, others={HOOKS: {"app": hook}})]:
-        printed = read_all(*group.etcdctl, *arguments)
-        assert "`restart: UNIT`" in printed
-    wait_for(lambda: "`restart: UNIT`" in group.hosts[0].read_log(), "the host warns")
 
 
 @pytest.mark.parametrize(

@@ -55,10 +55,9 @@ def test_the_schema_agrees_with_validate(programs, schema, document, is_valid):
 
 
 def test_advice_on_a_hook_does_not_fail_validate(programs):
-    document = "#cloud-config\ncoreos: {hooks: [{name: a, key: /services, command: systemctl restart haproxy}]}"
+    document = "#cloud-config\ncoreos: {hooks: [{name: a, key: /services/*, command: date, strict: false}]}"
     printed = run(programs / "etcd-cloudinit", "--validate", "--from-file", "-", stdin=document)
     assert "note: hook a: " in printed
-    assert "restart: UNIT" in printed
 
 
 @pytest.mark.parametrize("source", ["--from-file", "--join"])

@@ -3,27 +3,14 @@
 use super::file::{HOST_IN_KEY, Hook};
 use super::odd_key::warn_of_odd_key;
 use super::warnings::SettingWarning;
-use crate::loaded_units::restarts_unit;
 
 /// Returns the warnings about odd keys and fragile commands. Working hooks can have both, so these
 /// warnings never fail a check, even with `--strict`.
 pub fn list_advice(hook: &Hook) -> Vec<SettingWarning> {
-    let mut advice = Vec::new();
-    if !hook.is_by_state() && restarts_unit(&hook.words) {
-        advice.push(SettingWarning {
-                template: None,
-                setting: "command",
-                text: String::from(
-                    "`command` restarts a unit for every single change, so a few quick changes reach systemd's start limit \
-                 and leave the unit down; use `restart: UNIT` instead, with `files` for what the unit reads",
-                ),
-            });
+    if hook.site.is_some() {
+        return Vec::new();
     }
-
-    if hook.site.is_none() {
-        advice.extend(warn_of_keys(hook));
-    }
-    advice
+    warn_of_keys(hook)
 }
 
 fn warn_of_keys(hook: &Hook) -> Vec<SettingWarning> {

@@ -1,7 +1,6 @@
 use std::time::Duration;
 
 use crate::loaded_units::list_named_units;
-use crate::schema::advice::list_advice;
 use crate::schema::file::parse;
 
 /// The problems of a text, one line each.
@@ -428,23 +427,5 @@ fn a_hook_that_names_units_is_a_state_hook() {
     ] {
         let found = problems(&format!("key: /a\n{settings}"));
         assert!(found.len() == 1 && found[0].contains(expected), "{found:?}");
-    }
-}
-
-#[test]
-fn fragile_commands_get_advice() {
-    for (settings, expected) in [
-        ("command: systemctl restart a", "command"),
-        ("command: [/bin/systemctl, -q, try-restart, a]", "command"),
-        ("command: date >/a && service a restart", "command"),
-        ("command: systemctl restart a\nonce: true", ""),
-        ("command: systemctl restart a@$ETCD_WATCH_VALUE", ""),
-        ("command: systemctl reload a; echo restart", ""),
-        ("restart: a", ""),
-    ] {
-        let hook = parse(&format!("key: /a\n{settings}")).expect(settings);
-        let advice = list_advice(&hook);
-        let found = Vec::from_iter(advice.iter().map(|warning| warning.setting));
-        assert_eq!(found.join(" "), expected, "{settings}");
     }
 }

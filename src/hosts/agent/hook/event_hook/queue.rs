@@ -118,6 +118,10 @@ pub(crate) struct Queue {
     failing_bytes: usize,
     /// The sequence number (`age`) of the next entry.
     next: u64,
+    /// The shortest time between the starts of two commands.
+    gap: Duration,
+    /// The end of the gap after the last start.
+    gap_ends_at: Option<Instant>,
 }
 
 /// The queued changes of one key.
@@ -167,7 +171,14 @@ impl Queue {
             bytes: 0,
             failing_bytes: 0,
             next: 0,
+            gap: Duration::ZERO,
+            gap_ends_at: None,
         }
+    }
+
+    /// Makes the queue start at most one command in each `gap`.
+    pub(crate) fn with_gap(self, gap: Duration) -> Self {
+        Self { gap, ..self }
     }
 
     pub(crate) fn has_room(&self) -> bool {
@@ -251,6 +262,11 @@ impl Queue {
             return None;
         }
 
+        if self.gap_ends_at.is_some_and(|end| now < end) {
+            return None;
+        }
+        self.gap_ends_at = None;
+
         self.end_delays(now);
         let mut due = self.schedule.due.iter();
         let (&rank, _) = due.find(|(_, key)| !self.is_behind(key))?;
@@ -258,6 +274,9 @@ impl Queue {
         let entry = self.by_key.get_mut(&key)?.entries.front_mut()?;
 
         entry.is_started = true;
+        if !self.gap.is_zero() {
+            self.gap_ends_at = Some(now + self.gap);
+        }
         self.running += 1;
         Some(Job {
             change: Arc::clone(&entry.covered.item.change),
@@ -266,11 +285,14 @@ impl Queue {
         })
     }
 
-    /// Returns the time at which the next debounce or retry delay ends. Returns `None` if no change
-    /// is delayed, or if the concurrency limit is reached.
+    /// Returns the time at which the gap, or else the next debounce or retry delay, ends. Returns `None` if no
+    /// change is delayed, or if the concurrency limit is reached.
     pub(crate) fn due_at(&self) -> Option<Instant> {
         if self.running >= self.rules.concurrency {
             return None;
+        }
+        if self.gap_ends_at.is_some() && self.has_waiting() {
+            return self.gap_ends_at;
         }
         self.schedule.delayed.keys().next().map(|(at, _)| *at)
     }

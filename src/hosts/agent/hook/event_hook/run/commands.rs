@@ -3,11 +3,13 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use tokio::sync::watch;
 use tokio::task::JoinError;
 
 use oxetcd_client::watch::Change;
 use oxetcd_fleet::report::{FailureCause, StepFailure, StepOutput, TurnStep, bound_output};
 use oxetcd_fleet::rollout::advice::format_command;
+use oxetcd_hookfile::loaded_units::LoadedUnit;
 use oxetcd_hookfile::schema::turn::ShowOutput;
 
 use super::Run;
@@ -15,9 +17,11 @@ use crate::hook::event_hook::failures::{KeyFailure, LastRun};
 use crate::hook::event_hook::ledger::{KeyUpdate, Version};
 use crate::hook::event_hook::queue::{Attempt, Completion, Covered, Job};
 use crate::hook::event_hook::state;
+use crate::hook::install::loading::command::CommandUnits;
 use crate::hook::plan::OnFailure;
-use crate::hook::process::command::{self, Input, Outcome};
+use crate::hook::process::command::{self, CommandSpec, Input, Outcome};
 use crate::hook::process::environment;
+use crate::hook::process::shutdown::Stage;
 use crate::hook::status::skips::SkipCause;
 use crate::hook::status::tail::OutputTail;
 use crate::hook::status::{self, Failing};
@@ -55,10 +59,11 @@ impl Run {
             unit: None,
         };
 
+        let restarted = self.restarted.clone();
         self.running.spawn(async move {
             let outcome = match refusal {
                 Some(reason) => Outcome::Refused(reason),
-                None => command::run(spec, input, stage).await,
+                None => run_and_confirm(spec, input, stage, &restarted).await,
             };
             Ended {
                 key: job.key,
@@ -290,4 +295,19 @@ impl Run {
     fn describe(&self, ended: &Ended) -> String {
         format!("{}: {} {}", ended.key, self.plan.spec.name(), ended.outcome)
     }
+}
+
+/// Runs the command, and fails if one of the units that it has `restarted` dies right afterwards.
+async fn run_and_confirm(
+    spec: Arc<CommandSpec>,
+    input: Input,
+    stage: watch::Receiver<Stage>,
+    restarted: &[LoadedUnit],
+) -> Outcome {
+    let units = Box::pin(CommandUnits::read(restarted)).await;
+    let outcome = command::run(spec, input, stage).await;
+    if !outcome.is_success() {
+        return outcome;
+    }
+    Box::pin(units.confirm(&[])).await.err().unwrap_or(outcome)
 }

@@ -24,6 +24,7 @@ use oxetcd_base::util::backoff::jitter;
 use oxetcd_client::Client;
 use oxetcd_client::watch::Change;
 use oxetcd_fleet::report::READ_DENIED;
+use oxetcd_hookfile::loaded_units::{LoadedUnit, RESTART_GAP, list_command_units};
 use oxetcd_hookfile::schema::directory::PrintLine;
 use oxetcd_template::watched::v3::Warnings;
 
@@ -80,6 +81,8 @@ struct Run {
     client: Arc<Client>,
     notify: Rc<Notify>,
     stage: watch::Receiver<Stage>,
+    /// The units that the command restarts.
+    restarted: Vec<LoadedUnit>,
     queue: Queue,
     ledger: Ledger,
     saver: Saver,
@@ -140,7 +143,21 @@ pub(crate) async fn run(
         .map(|ledger| FailingKeys::restore(ledger, status::now()))
         .unwrap_or_default();
 
+    let words = plan
+        .spec
+        .words
+        .iter()
+        .map(|word| word.to_string_lossy().into_owned());
+    let mut restarted = list_command_units(&Vec::from_iter(words));
+    restarted.retain(|unit| unit.is_restarted);
+    let gap = if restarted.is_empty() {
+        Duration::ZERO
+    } else {
+        RESTART_GAP
+    };
+
     let mut run = Run {
+        restarted,
         lookout: Lookout::start(
             plan.name.as_deref(),
             vec![plan.subject.clone()],
@@ -148,7 +165,7 @@ pub(crate) async fn run(
             &notify,
         ),
         omitted: BTreeSet::new(),
-        queue: Queue::new(plan.rules, plan.subject.api),
+        queue: Queue::new(plan.rules, plan.subject.api).with_gap(gap),
         saver: Saver::new(plan.subject.clone(), state),
         plan,
         client,

@@ -134,6 +134,21 @@ fn retries_have_growing_delays() {
 }
 
 #[test]
+fn a_gap_separates_the_commands_of_all_keys() {
+    let begin = Instant::now();
+    let mut queue = create(rules(3)).with_gap(SECOND);
+    queue.push(set("/a", 1), begin);
+    queue.push(set("/b", 2), begin);
+    assert_eq!(started(&mut queue, begin), [1]);
+
+    finish(&mut queue, "/a", begin);
+    assert_eq!(started(&mut queue, begin + SECOND / 2), [0; 0]);
+    assert_eq!(queue.due_at(), Some(begin + SECOND));
+    assert_eq!(started(&mut queue, begin + SECOND), [2]);
+    assert_eq!(queue.due_at(), None);
+}
+
+#[test]
 fn with_debounce_only_the_latest_change_runs() {
     let begin = Instant::now();
     let mut queue = create(Rules {

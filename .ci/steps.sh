@@ -207,11 +207,11 @@ step_stack() { SYSTEM_TIMEOUT=1800 run_booted "$release" stack; }
 define patroni full 'root release' "$package_tools" 'the guide to Patroni on booted hosts with Debian 13, under steady writes'
 step_patroni() { run_booted "$release" patroni patroni_store; }
 
-define upgrade full 'root release' "$package_tools strace" "rolling upgrades from the previous release's package, and migrations from 0.7.0; needs the git history"
+define upgrade full 'root release' "$package_tools strace" "rolling upgrades from the previous release's package, and migrations from 0.8.0; needs the git history"
 step_upgrade() {
   local previous unserved
   previous=$(tests/system/previous-release)
-  unserved=$(tests/system/previous-release 25ce26ff)
+  unserved=$(tests/system/previous-release 414c4dba)
   counted tests/faults/run --previous "$previous/stage/bin" --programs "$release" rolling_upgrade
   SYSTEM_PREVIOUS_DEB=$(echo "$previous"/oxetcd_*.deb) SYSTEM_UNSERVED_DEB=$(echo "$unserved"/oxetcd_*.deb) \
     run_booted "$release" migrated_site older_site older_members older_webapps migrated_rpm upgrade

@@ -1,4 +1,4 @@
-//! The start of a member whose data is below cluster version 9. `releases` checks that the data of each release is whole
+//! The start of a member whose data is below cluster version 10. `releases` checks that the data of each release is whole
 //! afterwards.
 
 use std::fs;
@@ -19,9 +19,9 @@ use crate::etcdctl::at;
 use crate::releases::{Fixture, Release, WITH_V3, assert_v3_whole};
 
 const VERSION_4: Release = WITH_V3[1];
-const VERSION_8: Release = WITH_V3[6];
+const VERSION_9: Release = WITH_V3[7];
 
-const COPY: &str = "m0.etcd/before-version-9";
+const COPY: &str = "m0.etcd/before-version-10";
 
 /// Returns the cluster version in the header of the newest snapshot of a data directory.
 fn read_snapshot_version(fixture: &Fixture, directory: &str) -> u8 {
@@ -36,12 +36,12 @@ fn list_data(fixture: &Fixture, directory: &str) -> String {
 
 #[test]
 fn the_old_data_is_kept_as_a_private_data_directory() {
-    let mut fixture = Fixture::new(VERSION_8, "single", 1);
+    let mut fixture = Fixture::new(VERSION_9, "single", 1);
     let original = list_data(&fixture, "m0.etcd");
 
     for _ in 0..2 {
         fixture.restart_whole();
-        assert_eq!(read_snapshot_version(&fixture, "m0.etcd"), 9);
+        assert_eq!(read_snapshot_version(&fixture, "m0.etcd"), 10);
         assert_eq!(list_data(&fixture, COPY), original);
     }
     let permissions = fs::metadata(fixture.path(COPY))
@@ -60,33 +60,35 @@ fn the_old_data_is_kept_as_a_private_data_directory() {
 
 #[test]
 fn doctor_names_the_copy_until_it_is_deleted() {
-    let mut fixture = Fixture::new(VERSION_8, "single", 1);
+    let mut fixture = Fixture::new(VERSION_9, "single", 1);
     fixture.restart_whole();
 
     // The status of `doctor` also depends on the load of the machine.
     let doctor = "ctl doctor || true";
-    assert!(
-        succeed(&fixture.cluster, doctor)
-            .contains("m0: the data directory holds the folder before-version-9")
-    );
-    fixture.shell(&format!("rm -r {COPY}"));
-    assert!(!succeed(&fixture.cluster, doctor).contains("before-version-9"));
+    let has_warning = || succeed(&fixture.cluster, doctor).contains("before-version-");
+    assert!(has_warning());
+
+    // The migration of an earlier release has left its copy under another name.
+    fixture.shell(&format!("mv {COPY} m0.etcd/before-version-9"));
+    assert!(has_warning());
+    fixture.shell("rm -r m0.etcd/before-version-9");
+    assert!(!has_warning());
 }
 
 #[test]
-fn a_new_cluster_is_forced_at_version_9_and_keeps_a_copy() {
+fn a_new_cluster_is_forced_at_version_10_and_keeps_a_copy() {
     let mut fixture = Fixture::new(VERSION_4, "cluster", 4);
     fixture.cluster.members[0].add_argument("-force-new-cluster");
     fixture.cluster.members[0].start();
     fixture.cluster.wait_for(0, |member| member.has("/last"));
 
-    assert_eq!(read_snapshot_version(&fixture, "m0.etcd"), 9);
+    assert_eq!(read_snapshot_version(&fixture, "m0.etcd"), 10);
     assert_eq!(read_snapshot_version(&fixture, COPY), 4);
 }
 
 /// `tests/data/cluster-version-9/make-raised` recorded the directory.
 #[test]
-fn a_directory_that_was_raised_without_a_snapshot_gets_one() {
+fn a_directory_that_was_raised_to_version_9_without_a_snapshot_is_migrated() {
     let mut fixture = Fixture::new(VERSION_4, "v3", 1);
     let archive = concat!(
         env!("CARGO_MANIFEST_DIR"),
@@ -98,7 +100,26 @@ fn a_directory_that_was_raised_without_a_snapshot_gets_one() {
     for _ in 0..2 {
         fixture.restart_whole();
         assert_v3_whole(&fixture, true);
-        assert_eq!(read_snapshot_version(&fixture, "m0.etcd"), 9);
+        assert_eq!(read_snapshot_version(&fixture, "m0.etcd"), 10);
+    }
+    assert_eq!(read_snapshot_version(&fixture, COPY), 4);
+}
+
+/// `tests/data/cluster-version-10/make-raised` recorded the directory.
+#[test]
+fn a_directory_that_was_raised_without_a_snapshot_gets_one_and_no_copy() {
+    let mut fixture = Fixture::new(VERSION_9, "v3", 1);
+    let archive = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/tests/data/cluster-version-10/raised.tar.gz"
+    );
+    fixture.shell(&format!("rm -r m0.etcd; tar -xf '{archive}'"));
+    assert_eq!(read_snapshot_version(&fixture, "m0.etcd"), 9);
+
+    for _ in 0..2 {
+        fixture.restart_whole();
+        assert_v3_whole(&fixture, true);
+        assert_eq!(read_snapshot_version(&fixture, "m0.etcd"), 10);
     }
     assert!(!fixture.path(COPY).exists());
 }
@@ -118,13 +139,13 @@ fn receive_until(socket: &UnixDatagram, text: &str) -> String {
 
 #[test]
 fn a_member_names_whom_it_waits_for_and_serves_with_a_majority() {
-    let mut fixture = Fixture::new(VERSION_8, "cluster", 4);
+    let mut fixture = Fixture::new(VERSION_9, "cluster", 4);
     let path = fixture.path("notify");
     let socket = UnixDatagram::bind(&path).expect("a socket");
     socket.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     let variable = format!("NOTIFY_SOCKET={}", path.display());
     let waiting =
-        "STATUS=migrating to cluster version 9: waiting for m1, m2 (start them with this release)";
+        "STATUS=migrating to cluster version 10: waiting for m1, m2 (start them with this release)";
 
     let member = &mut fixture.cluster.members[0];
     member.start_under(&["env", &variable]);
@@ -143,7 +164,7 @@ fn a_member_names_whom_it_waits_for_and_serves_with_a_majority() {
     // A stop during the wait is no failure, and leaves the data at its version.
     member.signal("-TERM");
     assert!(exited_with(member.end(TIMEOUT).expect("it ends"), 0));
-    assert_eq!(read_snapshot_version(&fixture, "m0.etcd"), 8);
+    assert_eq!(read_snapshot_version(&fixture, "m0.etcd"), 9);
 
     fixture.cluster.members[0].start_under(&["env", &variable]);
     fixture.cluster.members[2].start();
@@ -153,7 +174,7 @@ fn a_member_names_whom_it_waits_for_and_serves_with_a_majority() {
     // The member that was down catches up with the raise.
     fixture.cluster.members[1].start();
     fixture.assert_whole(1);
-    assert_eq!(read_snapshot_version(&fixture, "m1.etcd"), 9);
+    assert_eq!(read_snapshot_version(&fixture, "m1.etcd"), 10);
 }
 
 /// Starts the first member alone, and returns once it waits for the others.
@@ -166,7 +187,7 @@ fn start_waiting(fixture: &mut Fixture) {
 
 #[test]
 fn the_first_copy_is_kept_until_an_old_release_has_run() {
-    let mut fixture = Fixture::new(VERSION_8, "cluster", 4);
+    let mut fixture = Fixture::new(VERSION_9, "cluster", 4);
     start_waiting(&mut fixture);
     fixture.cluster.members[0].kill();
     let first = fixture.shell(&format!("cat {COPY}/member"));
@@ -190,7 +211,7 @@ fn the_first_copy_is_kept_until_an_old_release_has_run() {
 
 #[test]
 fn the_copy_is_set_aside_with_its_member() {
-    let mut fixture = Fixture::new(VERSION_8, "single", 1);
+    let mut fixture = Fixture::new(VERSION_9, "single", 1);
     fixture.restart_whole();
     fixture.cluster.members[0].kill();
 
@@ -198,13 +219,13 @@ fn the_copy_is_set_aside_with_its_member() {
     fixture.cluster.members[0].start();
     fixture.cluster.wait_for(0, Member::serves);
     assert!(!fixture.path(COPY).exists());
-    let aside = "m0.etcd/aside-1/before-version-9";
-    assert_eq!(read_snapshot_version(&fixture, aside), 8);
+    let aside = "m0.etcd/aside-1/before-version-10";
+    assert_eq!(read_snapshot_version(&fixture, aside), 9);
 }
 
 #[test]
 fn the_copy_of_another_member_does_not_count() {
-    let mut fixture = Fixture::new(VERSION_8, "cluster", 4);
+    let mut fixture = Fixture::new(VERSION_9, "cluster", 4);
     start_waiting(&mut fixture);
     fixture.cluster.members[0].kill();
     let has_copy = |name| {
@@ -219,7 +240,7 @@ fn the_copy_of_another_member_does_not_count() {
 
 #[test]
 fn the_unix_socket_of_a_waiting_member_refuses_requests() {
-    let mut fixture = Fixture::new(VERSION_8, "cluster", 4);
+    let mut fixture = Fixture::new(VERSION_9, "cluster", 4);
     let path = fixture.path("m0.sock");
     fixture.cluster.members[0].add_argument(&format!("-unix-socket={}", path.display()));
     let request_version = || {
@@ -285,7 +306,7 @@ fn a_migration_that_is_killed_at_any_step_loses_nothing() {
 
             fixture.restart_whole();
             fixture.cluster.members[0].kill();
-            assert_eq!(read_snapshot_version(&fixture, "m0.etcd"), 9);
+            assert_eq!(read_snapshot_version(&fixture, "m0.etcd"), 10);
             assert_eq!(read_snapshot_version(&fixture, COPY), 4);
             let copied = list_data(&fixture, COPY);
             let mut unchanged = original.lines().filter(|line| !line.ends_with(".wal"));
@@ -309,7 +330,7 @@ fn without_space_for_the_copy_nothing_is_migrated() {
         }
     }
 
-    let mut fixture = Fixture::new(VERSION_8, "single", 1);
+    let mut fixture = Fixture::new(VERSION_9, "single", 1);
     let original = list_data(&fixture, "m0.etcd");
     let _mount = Mount(fixture.path("m0.etcd"));
     fixture.shell(

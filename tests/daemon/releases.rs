@@ -22,7 +22,7 @@ use crate::v3_keys::{Keys, encode};
 pub type Release = (&'static str, u8, u8);
 
 const FIRST: Release = ("3a6880d", 1, 1);
-pub const WITH_V3: [Release; 8] = [
+pub const WITH_V3: [Release; 9] = [
     ("cbf6df6", 3, 3),
     ("65ddf17c", 4, 4),
     ("6f24796d", 5, 5),
@@ -31,8 +31,9 @@ pub const WITH_V3: [Release; 8] = [
     ("02434693", 8, 8),
     ("25ce26ff", 9, 8),
     ("414c4dba", 10, 9),
+    ("82833c472", 11, 10),
 ];
-const RELEASES: [Release; 10] = [
+const RELEASES: [Release; 11] = [
     FIRST,
     ("7bf539a", 2, 1),
     WITH_V3[0],
@@ -43,6 +44,7 @@ const RELEASES: [Release; 10] = [
     WITH_V3[5],
     WITH_V3[6],
     WITH_V3[7],
+    WITH_V3[8],
 ];
 
 const ALL_KEYS: &str = "/v2/keys/?recursive=true&sorted=true&hidden=true&quorum=true";
@@ -199,8 +201,8 @@ fn a_single_member_and_its_hook_continue() {
         fixture.shell("cp m0.etcd/member m0.etcd/member.copy");
         fixture.restart_whole();
         fixture.restart_whole();
-        let has_copy = fixture.path("m0.etcd/before-version-9").exists();
-        assert_eq!(has_copy, release.2 < 9, "{release:?}");
+        let has_copy = fixture.path("m0.etcd/before-version-10").exists();
+        assert_eq!(has_copy, release.2 < 10, "{release:?}");
         if release == FIRST {
             assert_eq!(fixture.checksums("m0.etcd/before-upgrade"), original);
         }
@@ -240,7 +242,7 @@ fn assert_cluster_continues(fixture: &mut Fixture) {
     });
     assert_eq!(
         get(&cluster.members[0], "/v2/cluster-version")["version"],
-        9
+        10
     );
     cluster.configure(0, r#"{"activeSize":4}"#);
     cluster.wait_for_size(3, 4);
@@ -398,7 +400,7 @@ fn exports_and_backups_are_imported() {
                 .collect::<Vec<_>>()
         };
 
-        // The exports of these releases replace bytes that are not UTF-8, but their backups keep them.
+        // The exports before 0.9.0 replace bytes that are not UTF-8, but the backups keep them.
         let mut expected = nodes("export.json");
         for (key, value, _) in &mut expected {
             let is_binary = key.as_str().is_some_and(|key| key.ends_with("/binary"));

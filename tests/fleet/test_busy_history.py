@@ -14,7 +14,7 @@ KEY, OTHER = f"{PREFIX}/value", f"{BALANCER}/value"
 # More than the number of applies whose outcome the cluster keeps.
 BURST = 275
 
-# A cluster that is restored from it has version 9.
+# A cluster that is restored from it has version 10.
 OLD_BACKUP = Path(__file__).parents[1] / "data/cluster-version-4/empty.snap"
 
 
@@ -81,10 +81,3 @@ def test_writes_that_fill_the_history_cancel_no_undo(programs, processes, backup
 
     undo, change = json.loads(ci.member.ctl("-o", "json", "history", KEY))["changes"][:2]
     assert undo["undoes"] == change["id"]
-
-
-def test_at_cluster_version_9_a_dropped_change_still_gets_its_verdict(programs, processes):
-    ci = Pipeline(programs, processes, backup=OLD_BACKUP)
-    assert ci.member.ctl("cluster-version") == "9\n"
-
-    assert "later changes have displaced it from the history" in fail_during_large_writes(ci)

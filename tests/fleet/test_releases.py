@@ -1,9 +1,12 @@
 """The fleets of earlier releases open whole: enrolments, history, rollouts and hook state. tests/data/releases/make recorded them."""
 
+import errno
 import json
 import os
 import re
 import shutil
+import socket
+import time
 import uuid
 from pathlib import Path
 from typing import NamedTuple
@@ -11,7 +14,7 @@ from typing import NamedTuple
 import pytest
 from fixture.fleet import Fleet, Host, request
 from fixture.processes import TIMEOUT, run, wait_for
-from fixture.recorded_site import WORKERS, RecordedSite
+from fixture.recorded_site import WORKERS, RecordedSite, listen_as_shop
 
 
 class Release(NamedTuple):
@@ -28,8 +31,24 @@ RELEASES = {
     "0.6.0": Release("02434693", "127.33.0.8", 8),
     "0.7.0": Release("25ce26ff", "127.33.0.9", 8),
     "0.8.0": Release("414c4dba", "127.33.0.10", 9),
+    "0.9.0": Release("82833c472", "127.33.0.11", 10),
 }
-SERVED_CLUSTER_VERSION = 9
+SERVED_CLUSTER_VERSION = 10
+
+
+@pytest.fixture(autouse=True)
+def recorded_addresses():
+    """Keep other runs from the fixed addresses in the archives, until the processes of this test have ended."""
+    with socket.socket(type=socket.SOCK_DGRAM) as lock:
+        while True:
+            try:
+                lock.bind(("127.33.0.1", 10410))
+                break
+            except OSError as error:
+                if error.errno != errno.EADDRINUSE:
+                    raise
+                time.sleep(0.1)
+        yield
 
 
 def narrow(actual, recorded):
@@ -57,7 +76,7 @@ def fleet(request, programs, processes):
     return unpack(programs, processes, RELEASES[request.param], "fleet")
 
 
-@pytest.fixture(params=["0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0"])
+@pytest.fixture(params=["0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0"])
 def busy_fleet(request, programs, processes):
     """In the rollout `web`, w1 has the turn, w2 waits, and w3 is drained. The rollout `db` has halted at w1, and w4 reboots."""
     return unpack(programs, processes, RELEASES[request.param], "busy")
@@ -131,11 +150,12 @@ def read_rollouts(member):
 def read_stored_overview(fleet):
     """Return the rollouts as the release listed them. From cluster version 6 on, the output of a failed step was only in memory."""
     overview = json.loads((fleet.folder / "rollouts.json").read_text())
+    # These fields described running programs that are not supported.
+    overview.pop("hasRule", None)
     for rollout in overview["rollouts"]:
         if rollout["halt"] and fleet.release.cluster_version >= 6:
             rollout["halt"]["output"] = None
         for host in rollout["hosts"]:
-            # This field described a running agent that is no longer supported.
             host.pop("lacksRule", None)
     return overview
 
@@ -252,7 +272,7 @@ def list_halts(rollouts):
     return {rollout["hook"]: rollout["halt"]["host"] for rollout in rollouts if rollout["halt"]}
 
 
-@pytest.mark.parametrize("release", ["0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0"])
+@pytest.mark.parametrize("release", ["0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0"])
 @pytest.mark.parametrize("open_data", [start_member, restore_member])
 def test_an_upgrade_during_a_halt_runs_no_command_and_ends_no_halt(programs, processes, release, open_data):
     fleet = unpack(programs, processes, RELEASES[release], "halted")
@@ -326,11 +346,92 @@ def test_neither_an_upgrade_nor_prune_removes_a_file_or_runs_a_command(programs,
     apply_hooks()
 
 
-def open_site(programs, processes, release, is_restored=False):
+def open_following_fleet(programs, processes, open_data):
+    """Start the fleet whose hooks read expiring keys and secrets, and check that this runs no command and writes no file."""
+    fleet = unpack(programs, processes, RELEASES["0.9.0"], "following")
+    commands = fleet.folder / "commands"
+    commands.touch()
+    files = identify_files(fleet.folder)
+
+    member = open_data(fleet)
+    for host in ("w1", "w2"):
+        (fleet.folder / f"{host}.root/lib/systemctl").write_text("")
+        fleet.restart_worker(Host(fleet, host), None).wait_until_served()
+        start_on(fleet, host, "hook", "run", "--all", "--dir", "hooks.d")
+    wait_for(lambda: count_halted_hooks(member) == 6, "the hooks of both hosts report")
+
+    # A wait for a key that alters no file returns only when the hooks have caught up.
+    for hook in ("plain", "secret"):
+        member.ctl("set", f"/config/{hook}/unused", "1", "--wait")
+    member.ctl("v3", "put", "/config/leased/unused", "1", "--wait")
+
+    assert (identify_files(fleet.folder), commands.read_text()) == (files, "")
+    for host in ("w1", "w2"):
+        assert "restart" not in (fleet.folder / f"{host}.root/lib/systemctl").read_text()
+    return fleet, member
+
+
+@pytest.mark.parametrize("open_data", [start_member, restore_member])
+def test_hooks_follow_a_failover_with_their_recorded_releases_and_stay_halted(programs, processes, open_data):
+    fleet, member = open_following_fleet(programs, processes, open_data)
+    halts = list_halts(read_stored_overview(fleet)["rollouts"])
+    assert set(halts) == {"implied", "written", "edited"}
+    assert list_halts(read_rollouts(member)) == halts
+
+    for hook in ("implied", "plain"):
+        member.ctl("set", f"/config/{hook}/primary", "pg3", "--ttl", "600")
+    member.ctl("v3", "put", "/config/leased/primary", "pg3", "--lease", "1")
+
+    commands = fleet.folder / "commands"
+    expected = [f"{host} {hook} second pg3" for host in ("w1", "w2") for hook in ("implied", "leased", "plain")]
+    wait_for(lambda: set(expected) <= set(commands.read_text().splitlines()), "both hosts follow each primary")
+    assert sorted(commands.read_text().splitlines()) == expected
+    assert list_halts(read_rollouts(member)) == halts
+
+
+@pytest.mark.parametrize("source", ["data", "backup.snap", "export.json"])
+def test_the_marks_of_secrets_are_kept(programs, processes, source):
+    fleet = unpack(programs, processes, RELEASES["0.9.0"], "following")
+    if source != "data":
+        shutil.rmtree(fleet.folder / "n1")
+    member = start_member(fleet)
+    if source != "data":
+        member.ctl("import", fleet.folder / source, "--prefix", "/config")
+
+    marks = json.loads(member.ctl("export"))["secrets"]
+    assert marks == {"v2": ["/config/secret/password"], "v3": ["/config/secret/token"]}
+    assert member.ctl("get", "/config/secret/password") == "first password\n"
+    assert "first password" not in member.ctl("ls", "--values", "/config/secret")
+
+
+def unpack_site(programs, processes, release, folder):
     site = RecordedSite(programs, processes, release.address)
     archive = Path(__file__).parents[1] / f"data/releases/{release.commit}.tar.gz"
-    run("tar", "-xf", archive, "-C", processes.folder, "--strip-components=1", "site")
+    run("tar", "-xf", archive, "-C", processes.folder, "--strip-components=1", folder)
+    return site
 
+
+def test_a_balancer_follows_its_backends_with_its_recorded_inputs(programs, processes):
+    site = unpack_site(programs, processes, RELEASES["0.9.0"], "balancer")
+    with listen_as_shop():
+        site.start_member()
+        site.start_recorded_workers()
+        balancer, backend = site.hosts.values()
+        wait_for(lambda: site.member.ctl("host", "list").count("shop: up to date") == len(WORKERS), "both hosts report")
+        wait_for(lambda: site.list_instances() >= {("shop", "w1"), ("shop", "w2")}, "both instances are announced")
+        assert site.apply() == dict.fromkeys(WORKERS, "unchanged")
+
+        # The pause keeps the new template from the balancer, but not the loss of a backend.
+        site.member.ctl("rollout", "pause", "production.edge")
+        site.member.ctl("set", "/sites/production/services/edge/files/srv/edge.conf.j2", "bad")
+        backend.run("touch", "/run/down")
+        wait_for(lambda: balancer.read("/srv/edge.conf") == "one: w1", "the balancer drops the backend")
+        assert balancer.take_steps() == ["edge reload"]
+        assert backend.take_steps() == []
+
+
+def open_site(programs, processes, release, is_restored=False):
+    site = unpack_site(programs, processes, release, "site")
     if is_restored:
         shutil.rmtree(site.member.data)
         site.fleet.ctl("snapshot", "restore", processes.folder / "backup.snap", "--keep-expired", "--name", "n1",
@@ -344,7 +445,7 @@ def open_site(programs, processes, release, is_restored=False):
 
 
 @pytest.mark.parametrize("is_restored", [False, True])
-@pytest.mark.parametrize("release", ["0.5.0", "0.6.0", "0.7.0", "0.8.0"])
+@pytest.mark.parametrize("release", ["0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0"])
 def test_an_unchanged_site_restarts_nothing_and_takes_its_next_change(programs, processes, release, is_restored):
     site = open_site(programs, processes, RELEASES[release], is_restored)
     if is_restored:
@@ -367,12 +468,12 @@ def test_an_unchanged_site_restarts_nothing_and_takes_its_next_change(programs, 
         assert host.read("/srv/web/env") == "PASSWORD=first password\n"
 
 
-@pytest.mark.parametrize("release", ["0.5.0", "0.6.0", "0.7.0", "0.8.0"])
+@pytest.mark.parametrize("release", ["0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0"])
 def test_a_site_remembers_its_history_and_which_paths_it_has_created(programs, processes, release):
     site = open_site(programs, processes, RELEASES[release])
     recorded = json.loads((processes.folder / "history.json").read_text())
     history = json.loads(site.member.ctl("-o", "json", "history"))
-    if release != "0.8.0":
+    if RELEASES[release].cluster_version < SERVED_CLUSTER_VERSION:
         # The migration has added its raise.
         assert history["changes"].pop(0)["action"] == "cluster-version raise"
     assert narrow(history, recorded) == recorded

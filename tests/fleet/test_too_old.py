@@ -9,15 +9,15 @@ import pytest
 from fixture.fleet import Fleet, request
 from fixture.processes import TIMEOUT, run
 
-OLD_HOST = "runs oxetcd 0.7.0, but releases before 0.8.0 are not supported: install the current package there"
+OLD_HOST = "runs oxetcd 0.8.0, but releases before 0.9.0 are not supported: install the current package there"
 
 
 @pytest.fixture
 def member(programs, processes):
-    """Return a member that has the reports of a worker of 0.7.0 with a hook, and of a worker of 0.8.0."""
+    """Return a member that has the reports of a worker of 0.8.0 with a hook, and of a worker of 0.9.0."""
     member = Fleet(programs, processes, 1, logging=()).members[0].start().wait_until_served()
     hook = {"name": "app", "key": "/config/app", "state": "up to date", "level": "ok", "detail": ""}
-    for name, release, hooks in ("old", "0.7.0", [hook]), ("previous", "0.8.0", []):
+    for name, release, hooks in ("old", "0.8.0", [hook]), ("previous", "0.9.0", []):
         report = {"name": name, "role": "worker", "version": release, "started": 1, "hooks": hooks}
         assert request(member.as_guest(), "PUT", "/v2/fleet", report)[0] == 204
     return member
@@ -29,7 +29,7 @@ def test_doctor_names_only_the_host_that_is_too_old(programs, member):
     findings = done.stdout
     assert done.returncode == 5, findings
     assert findings.count(f"old: {OLD_HOST}") == 1
-    assert "runs oxetcd 0.8.0" not in findings
+    assert "runs oxetcd 0.9.0" not in findings
 
 
 def test_a_hook_on_an_old_host_is_named_and_does_not_count_as_applied(member):
@@ -39,14 +39,13 @@ def test_a_hook_on_an_old_host_is_named_and_does_not_count_as_applied(member):
     assert OLD_HOST in result["reason"]
 
 
-@pytest.mark.parametrize(("release", "has_coordinator"), [("0.7.0", True), ("0.8.0", False)])
-def test_etcdctl_refuses_the_rollouts_of_an_old_cluster(programs, release, has_coordinator):
+def test_etcdctl_refuses_the_rollouts_of_an_old_cluster(programs):
     class OldMember(BaseHTTPRequestHandler):
         def version_string(self):
-            return f"oxetcd/{release}"
+            return "oxetcd/0.8.0"
 
         def do_GET(self):
-            overview = {"revision": 1, "rollouts": [], "drains": [], "hasRule": True, "hasCoordinator": has_coordinator}
+            overview = {"revision": 1, "rollouts": [], "drains": [], "hasRule": True, "hasCoordinator": True}
             self.send_response(200)
             self.end_headers()
             self.wfile.write(json.dumps(overview).encode())

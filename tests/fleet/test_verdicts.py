@@ -93,7 +93,6 @@ def test_all_views_of_a_halt_use_the_same_words(programs, processes):
 
     # Programs still read the documented names.
     assert other.read_status()["status"] == "halted"
-    assert [host["lacksRule"] for host in ci.read_rollout()["hosts"]] == [False, False]
 
 
 @pytest.mark.parametrize(("api", "write"), [("v2", ["set"]), ("v3", ["v3", "put"])])

@@ -1,20 +1,20 @@
-# The cases `migrated_site` and `migrated_rpm` of tests/system/run: clusters that release 0.7.0 has founded, and that are
-# therefore at cluster version 8, take the changelog's steps. `migrated_site` has the hosts of the case `shop`.
+# The cases `migrated_site` and `migrated_rpm` of tests/system/run: clusters that release 0.8.0 has founded, and that are
+# therefore at cluster version 9, take the manual's steps. `migrated_site` has the hosts of the case `shop`.
 #
 # shellcheck shell=bash
 
-MIGRATED_REFUSAL='needs cluster version 9, and that of the running member is 8'
+MIGRATED_REFUSAL='needs cluster version 10, and that of the running member is 9'
 
 # migrated_check_refusals: check that neither `site join` nor apt touches a running member, and that both name the step.
 migrated_check_refusals() {
   local before host
   before=$(for host in h1 h2 h3 h4; do older_print_installation "$host"; done)
   says "$(print_failure 4 shop_run 'etcdctl site join ../oxetcd_new.deb')" 'no host was changed' \
-    '^h1: .*cannot take the place of the running member' "$MIGRATED_REFUSAL" 'Clusters below version 9'
+    '^h1: .*cannot take the place of the running member' "$MIGRATED_REFUSAL" 'Older clusters'
   [ "$before" = "$(for host in h1 h2 h3 h4; do older_print_installation "$host"; done)" ] || fail "site join has changed a host"
 
   cp "$SYSTEM_DEB" "$(host_disk h2)/root/oxetcd_new.deb"
-  older_check_refusal h2 oxetcd_new.deb "$MIGRATED_REFUSAL" 'cluster-version raise' 'Clusters below version 9'
+  older_check_refusal h2 oxetcd_new.deb "$MIGRATED_REFUSAL" 'cluster-version raise' 'Older clusters'
 }
 
 # migrated_check_whole STARTS: check the releases, the keys and the site, and that no service has restarted.
@@ -23,7 +23,7 @@ migrated_check_whole() {
   version=$(dpkg-deb --field "$SYSTEM_DEB" Version)
   within 60 shop_run 'etcdctl cluster-health; etcdctl status .'
   is 4 shop_run "etcdctl host list | grep -cF ' ${version%-*}'"
-  is 9 host_run h1 etcdctl cluster-version
+  is 10 host_run h1 etcdctl cluster-version
   is v2 host_run h3 etcdctl get /kept
   is v3 host_run h3 etcdctl v3 get --print-value-only kept
 
@@ -32,11 +32,11 @@ migrated_check_whole() {
   is "$1" shop_print_all_starts
 }
 
-# The members of 0.7.0 are refused, also without a quorum, until all of them have stopped.
+# The members of 0.8.0 are refused, also without a quorum, until all of them have stopped.
 case_migrated_site() { # optional
   local before daemon
   : "${SYSTEM_PREVIOUS_DEB:?set it to the package of the previous release}"
-  SYSTEM_DEB=${SYSTEM_UNSERVED_DEB:?set it to the package of 0.7.0} shop_start_older
+  SYSTEM_DEB=${SYSTEM_UNSERVED_DEB:?set it to the package of 0.8.0} shop_start_older
   host_run h1 'etcdctl set /kept v2 && etcdctl v3 put kept v3' >/dev/null
   before=$(shop_print_all_starts)
   shop_start_load
@@ -47,7 +47,7 @@ case_migrated_site() { # optional
   host_run h6 systemctl stop etcd
   install h6
   host_run h6 'systemctl start etcd; rm /root/oxetcd.deb'
-  is 9 host_run h6 etcdctl cluster-version
+  is 10 host_run h6 etcdctl cluster-version
 
   migrated_check_refusals
   host_run h1 systemctl stop etcd
@@ -65,12 +65,12 @@ case_migrated_site() { # optional
   has_state h1 etcd activating
   is "$daemon" print_property h1 etcd InvocationID
 
-  shop_guide changelog/site
+  shop_guide upgrade/older-site
   migrated_check_whole "$before"
   shop_check_no_outage
 }
 
-# The members go back to the copies of their data, with the previous release. It serves them at version 8 until that is raised.
+# The members go back to the copies of their data, with the previous release. It serves them at version 9 until that is raised.
 scenario_migrated_site_raise() {
   local before host
   before=$(shop_print_all_starts)
@@ -84,24 +84,24 @@ scenario_migrated_site_raise() {
     host_run "$host" systemctl start --no-block etcd
   done
   within 120 shop_run 'etcdctl cluster-health'
-  is 8 host_run h1 etcdctl cluster-version
+  is 9 host_run h1 etcdctl cluster-version
   within 60 shop_serves h4 h2 h3
   shop_start_load
 
   migrated_check_refusals
-  guide h1 changelog/raise >/dev/null
+  is 10 host_run h1 etcdctl cluster-version raise
   shop_guide upgrade/site
   migrated_check_whole "$before"
 
-  # The hooks that 0.7.0 has stored take a change.
+  # The hooks that 0.8.0 has stored take a change.
   shop_deploy_version 1.3.0 1.4.0
   shop_check_no_outage
 }
 
-# rpm refuses to replace a sole member of 0.7.0 too, until it has stopped.
+# rpm refuses to replace a sole member of 0.8.0 too, until it has stopped.
 case_migrated_rpm() { # optional
   local before state='systemctl show -P InvocationID etcd; rpm -q oxetcd; stat -c %i /usr/bin/etcd'
-  : "${SYSTEM_UNSERVED_DEB:?set it to the package of 0.7.0}"
+  : "${SYSTEM_UNSERVED_DEB:?set it to the package of 0.8.0}"
   HOSTS_BASE=$(hosts_derive rpm-1 'rm -rf /var/lib/apt/lists/*' rpm) boot_new h1
   cp "${SYSTEM_UNSERVED_DEB%/*}"/oxetcd-*.rpm "$(host_disk h1)/root/old.rpm"
   cp "${SYSTEM_DEB%/*}"/oxetcd-*.rpm "$(host_disk h1)/root/new.rpm"
@@ -112,7 +112,7 @@ case_migrated_rpm() { # optional
   is "$before" host_run h1 "$state"
 
   succeeds 'systemctl stop etcd; rpm -U --nodeps new.rpm; systemctl start etcd'
-  is 9 host_run h1 etcdctl cluster-version
+  is 10 host_run h1 etcdctl cluster-version
   is v2 host_run h1 etcdctl get /kept
 
   # A sole member takes no turn, so give it one, which must end after the restart.

@@ -1,7 +1,7 @@
 //! The view of all hosts, and the followers of an announcement.
 
 use oxetcd_base::api::Api;
-use oxetcd_fleet::report::view::{FleetView, Host};
+use oxetcd_fleet::report::view::FleetView;
 use oxetcd_fleet::report::{FLEET_PATH, FOLLOWERS_PATH, FollowerProgress};
 
 use super::{Client, Request};
@@ -28,15 +28,9 @@ impl Client {
         let response = self.send(&Request::page(FLEET_PATH)).await?;
         let member = &response.member;
         match response.status {
-            200 => {
-                let mut view: FleetView =
-                    serde_json::from_slice(&response.body).map_err(|error| {
-                        FleetError::Other(format!("{member}: not a list of hosts: {error}"))
-                    })?;
-                // A member of 0.8.0 does not name the hosts that are too old.
-                view.hosts.iter_mut().for_each(Host::note_old_release);
-                Ok(view)
-            }
+            200 => serde_json::from_slice(&response.body).map_err(|error| {
+                FleetError::Other(format!("{member}: not a list of hosts: {error}"))
+            }),
             401 => Err(FleetError::Denied),
             403 => Err(FleetError::Other(response.to_error().to_string())),
             404 => Err(FleetError::Unsupported),

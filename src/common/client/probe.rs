@@ -32,7 +32,7 @@ impl Client {
 }
 
 /// Returns whether a member confirms that nobody holds or awaits the v2 lock `name`. This works also where the v2 keys are
-/// off. A member before 0.8.0 confirms nothing.
+/// off.
 ///
 /// # Errors
 ///

@@ -528,14 +528,14 @@ fn contended() -> RecordError {
 /// Returns the error for a cluster whose responses this release would misread.
 pub(super) fn refuse_old_cluster(member: &Address) -> RecordError {
     RecordError::Unsupported(format!(
-        "the cluster at {member} is too old for this etcdctl, which needs oxetcd 0.8.0 or later at cluster version 9: \
-         upgrade the members as the changelog describes, or use the etcdctl of their release"
+        "the cluster at {member} is too old for this etcdctl, which needs oxetcd 0.9.0 or later at cluster version 10: \
+         upgrade the members as the manual describes under \"Older clusters\", or use the etcdctl of their release"
     ))
 }
 
 fn parse_overview(response: &Answer) -> Result<Overview, RecordError> {
     let overview: Overview = parse(response)?;
-    if response.is_too_old || !overview.has_coordinator {
+    if response.is_too_old {
         return Err(refuse_old_cluster(&response.member));
     }
     Ok(overview)

@@ -1,9 +1,9 @@
 //! The oldest release that works beside this one, and the remedy for a program that is older.
 
 /// The oldest supported release, as its major and minor number.
-const OLDEST: [u32; 2] = [0, 8];
+const OLDEST: [u32; 2] = [0, 9];
 
-/// Returns whether `release`, such as `0.7.0`, is too old. Text that is no release is not.
+/// Returns whether `release`, such as `0.8.0`, is too old. Text that is no release is not.
 pub fn is_too_old(release: &str) -> bool {
     let mut numbers = release.split('.').map(str::parse::<u32>);
     match (numbers.next(), numbers.next()) {
@@ -27,11 +27,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_releases_before_0_8_are_too_old() {
-        for release in ["0.1.0", "0.7.0", "0.7.12"] {
+    fn only_releases_before_0_9_are_too_old() {
+        for release in ["0.1.0", "0.8.0", "0.8.12"] {
             assert!(is_too_old(release), "{release}");
         }
-        for release in ["0.8.0", "0.10.0", "1.0.0", "", "1", "unknown"] {
+        for release in ["0.9.0", "0.10.0", "1.0.0", "", "1", "unknown"] {
             assert!(!is_too_old(release), "{release}");
         }
     }

@@ -60,8 +60,8 @@ pub struct SiteStatus {
     pub cluster_version: u32,
     /// The clients that are enrolled with their role `SITE.client.NAME`, by name.
     pub clients: BTreeMap<String, SiteClient>,
-    /// The v3 URL of each member that has one. Members of 0.8.0 omit it.
-    pub v3_urls: Option<BTreeMap<String, String>>,
+    /// The v3 URL of each member that has one.
+    pub v3_urls: BTreeMap<String, String>,
 }
 
 /// An enrolled client of a site, with the patterns of its role.

@@ -232,7 +232,7 @@ mod tests {
     #[test]
     fn a_report_is_complete_after_the_delay_also_if_the_clock_was_set_back() {
         let json =
-            r#"{"name":"w1","role":"worker","version":"0.8.0","started":9000,"isStarting":true}"#;
+            r#"{"name":"w1","role":"worker","version":"0.9.0","started":9000,"isStarting":true}"#;
         let mut report: Report = serde_json::from_str(json).expect("a report");
         let at = |seconds| Timestamp::from_second(seconds).expect("a time");
         assert!(is_incomplete(&report, at(11)) && !is_incomplete(&report, at(12)));

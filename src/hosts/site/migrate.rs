@@ -156,14 +156,6 @@ mod tests {
     }
 
     #[test]
-    fn a_member_of_0_8_0_finds_the_announcer_of_a_new_hook() {
-        // Such a member searches the hook's text for the name of the announcer's unit.
-        let compiled = compile_shop("", "one");
-        let text = compiled.keys[HOOK].to_text();
-        assert!(text.contains("etcd-announce@production.shop.service"));
-    }
-
-    #[test]
     fn only_an_edited_service_gains_the_addresses_of_members() {
         let compile_page = |member: &str, page: &str| {
             let site = format!(

@@ -1,6 +1,5 @@
 //! `etcdctl apply`: makes the cluster's keys match a keys file, in one change.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::{ArgMatches, Args, Command, CommandFactory, Parser};
@@ -314,14 +313,7 @@ fn refuse_removal_from_site(plan: &PlannedChange) -> Result<(), Exit> {
 
 /// Fails if a keys file would remove keys that were there before it owned their prefix.
 fn refuse_foreign_removals(plan: &PlannedChange) -> Result<(), Exit> {
-    // A member of 0.8.0 lists no foreign removals, but it names the other file of a key.
-    let of_other_files = plan
-        .keys
-        .iter()
-        .filter(|diff| diff.after.is_none() && diff.other_file.is_some())
-        .map(|diff| &diff.key);
-    let keys = BTreeSet::from_iter(of_other_files.chain(&plan.foreign_removals));
-
+    let keys = &plan.foreign_removals;
     match keys.first() {
         Some(first) => Err(Exit::refused(format!(
             "nothing was changed, because this file would remove {} from a prefix that it does not own yet ({}{}); \

@@ -10,7 +10,7 @@ use super::args::variable;
 use super::hook_directories::find_configuration_directory;
 use crate::Exit;
 
-/// The file with the host's default API. `client.conf` cannot have it, because 0.8.0 refuses unknown keys there.
+/// The file with the host's default API.
 const FILE: &str = "default-api";
 
 /// The flags that have a variable in etcd's program.

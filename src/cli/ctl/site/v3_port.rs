@@ -7,7 +7,7 @@ use oxetcd_site::{Check, Compiled, Diagnostic, V3Port, parse_member_address};
 
 /// Returns a warning if the next `site join` would change the v3 address of a member.
 pub(super) fn warn_of_pending(site: &Compiled, status: &SiteStatus) -> Option<Diagnostic> {
-    let (wanted, urls) = site.header.v3.zip(status.v3_urls.as_ref())?;
+    let (wanted, urls) = (site.header.v3?, &status.v3_urls);
 
     let mut pending = Vec::new();
     for (name, written) in &site.header.members {

@@ -107,7 +107,7 @@ impl<'a> Observer<'a> {
         match inquiry.question {
             Question::Change(id, role) => return self.poll_change(id, role, inquiry).await,
             Question::Leftovers(id) => {
-                // The member holds this request, unless it is of an earlier release.
+                // The member holds this request, so only one that fails at once needs a pause.
                 let started = Instant::now();
                 self.read_leftovers(id).await;
                 return Ok(POLL_INTERVAL.saturating_sub(started.elapsed()));

@@ -345,7 +345,7 @@ fn cluster_version(members: &[Member<'_>]) -> Option<Finding> {
             Level::Problem,
             "upgrade",
             format!("{text}, which is too old for this etcdctl"),
-            "save a backup, and upgrade the members as the changelog describes",
+            "save a backup, and upgrade the members as the manual describes under \"Older clusters\"",
         ));
     }
     if current >= available {
@@ -399,7 +399,7 @@ fn migration_copies(members: &[Member<'_>]) -> Option<Finding> {
         Level::Warning,
         "old data",
         format!(
-            "{}: the data directory holds the folder before-version-9, which keeps the keys and secrets that were deleted since the migration",
+            "{}: the data directory holds a folder before-version-*, which keeps the keys and secrets that were deleted since the migration",
             names.join(", ")
         ),
         "save a backup, and then delete that folder",

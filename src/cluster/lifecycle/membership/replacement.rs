@@ -41,7 +41,8 @@ enum AskError {
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SecretList {
-    /// The cluster version, which `etcdctl` of 0.8.0 requires.
+    /// The cluster version. Nothing uses it, but `etcdctl` of 0.9.0 refuses a response without it.
+    #[serde(default)]
     pub(crate) cluster_version: u32,
     pub members: Vec<MemberSecrets>,
     pub dropped: Vec<String>,

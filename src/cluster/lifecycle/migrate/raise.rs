@@ -50,7 +50,7 @@ enum Obstacle {
     NoCopy,
     /// This running member serves at the old version, and has no copy to go back to.
     #[error(
-        "{0} serves with release 0.8.0 (run etcdctl cluster-version raise there, or upgrade it)"
+        "{0} serves with release 0.9.0 (run etcdctl cluster-version raise there, or upgrade it)"
     )]
     Serving(String),
 }
@@ -144,10 +144,10 @@ async fn check_members<'a>(
     Ok(running)
 }
 
-/// Checks that a running member waits for the raise too. Only 0.8.0 supports the target version and serves below it.
+/// Checks that a running member waits for the raise too. Only 0.9.0 supports the target version and serves below it.
 async fn check_not_serving(pages: &Connector, member: &Member) -> Result<(), Obstacle> {
     match request_status(pages, &member.peer_url).await {
-        Ok(status) if status.version.starts_with("0.8.") => {
+        Ok(status) if status.version.starts_with("0.9.") => {
             Err(Obstacle::Serving(member.name.clone()))
         }
         Err(StatusError::Request(Failure::Unreachable(error)))

@@ -1,4 +1,4 @@
-//! The differences of older cluster versions. A member serves at version 9 too, and replays and raises the data of lower
+//! The differences of older cluster versions. A member serves at version 10 too, and replays and raises the data of lower
 //! ones first. It must get exactly the results that the old release got, so nothing about an old version may change.
 //!
 //! - `features`: the table of the commands that each version refuses. `access` has those about users and roles.

@@ -218,8 +218,8 @@ impl Rules {
 
     /// Enables access control.
     ///
-    /// A missing role `guest` gets all permissions, because that is the rule of cluster version 9, which 0.8.0 applies
-    /// to the same log. A member therefore creates that role without permissions before it proposes this change.
+    /// A missing role `guest` gets all permissions, because all releases must get the same result from
+    /// the same log. A member therefore creates that role without permissions before it proposes this change.
     fn enable(&mut self) -> Result<(), Refusal> {
         if self.enabled {
             return Err(Refusal::AlreadyEnabled);

@@ -48,7 +48,7 @@ impl ClusterVersion {
     pub const V11: Self = Self(11);
 
     /// The lowest version at which a member serves. Data of a lower version is migrated to it at the start.
-    pub const OLDEST_SERVED: Self = Self::V9;
+    pub const OLDEST_SERVED: Self = Self::V10;
 
     /// The highest version that this program supports.
     pub const LATEST: Self = Self::V11;

@@ -48,7 +48,7 @@ type Acts = Arc<Mutex<std::vec::IntoIter<Act>>>;
 
 async fn serve(mut stream: TcpStream, kind: Kind, acts: Acts, noted: Arc<Mutex<Vec<String>>>) {
     let server = match kind {
-        Kind::Oxetcd | Kind::WithoutQuorum => "Server: oxetcd/0.8.0\r\n",
+        Kind::Oxetcd | Kind::WithoutQuorum => "Server: oxetcd/0.9.0\r\n",
         Kind::Other => "",
     };
     let head = format!("X\r\nX-Etcd-Index: 100\r\n{server}");

@@ -80,9 +80,6 @@ pub const OWN_REPORT_PATH: &str = "/v2/local/report";
 /// The header that carries a worker's [`Heartbeat`] when it polls a member. The member replies in the same header.
 pub const HEARTBEAT_HEADER: &str = "x-oxetcd-report";
 
-/// The header in which a member states its [`ITEMS_BYTES_MAX`] when it replies to a heartbeat.
-pub const LIMIT_HEADER: &str = "x-oxetcd-report-limit";
-
 /// The query that leaves the hooks out of the response at [`OWN_REPORT_PATH`].
 pub const WITHOUT_HOOKS: &str = "hooks=false";
 
@@ -180,7 +177,7 @@ pub struct Item {
     /// hook in a local file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<String>,
-    /// The hook's directory, which selects its list in [`Items::hook_names`]. Hosts before 0.8.0 omit it.
+    /// The hook's directory, which selects its list in [`Items::hook_names`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub directory: Option<String>,
     /// The status of loading hook definitions from keys. Set only on the special item named
@@ -221,10 +218,10 @@ pub struct Item {
     /// The watched keys and the progress of a state hook. `None` for any other item.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub progress: Option<HookProgress>,
-    /// The watched keys and the recent runs of an event hook. Hosts of 0.8.0 omit it.
+    /// The watched keys and the recent runs of an event hook.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub events: Option<events::EventProgress>,
-    /// The restarts of a state hook that takes no turns. Hosts of 0.8.0 omit it.
+    /// The restarts of a state hook that takes no turns.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restarts: Option<restarts::RestartLog>,
     /// The steps that a state hook is running.
@@ -526,13 +523,9 @@ impl Items {
 
     /// Returns whether `hook` no longer exists, because the complete list of its directory omits it.
     fn rules_out(&self, hook: &Item) -> bool {
-        // A status from before 0.8.0 names no directory, but only a hook service runs hooks from keys.
-        let covers = |directory: &String| match &hook.directory {
-            Some(own) => own == directory,
-            None => hook.source.is_some(),
-        };
-        let mut lists = self.hook_names.iter();
-        lists.any(|(directory, names)| covers(directory) && !names.contains(&hook.name))
+        let directory = hook.directory.as_ref();
+        let names = directory.and_then(|directory| self.hook_names.get(directory));
+        names.is_some_and(|names| !names.contains(&hook.name))
     }
 
     fn lists_mut(&mut self) -> [&mut Vec<Item>; 5] {

@@ -319,17 +319,12 @@ fn a_complete_list_drops_the_removed_hooks_of_its_own_directory() {
     push("files", 120, hooks_in("/etc", &["stopped"], false));
     push("other", 0, hooks_in("/srv", &["other"], true));
 
-    let mut older = hooks(UP_TO_DATE, Level::Ok);
-    older.hooks.push(Item {
-        source: Some("/hooks/keyed".to_owned()),
-        ..Item::new("keyed", UP_TO_DATE, Level::Ok)
-    });
-    push("older", 0, older);
+    push("undirected", 0, hooks(UP_TO_DATE, Level::Ok));
 
     let starting = push("current", 10, hooks_in("/etc", &["kept"], false));
     assert_eq!(
         list_hook_names(&starting),
-        ["app", "gone", "kept", "keyed", "other", "stopped"]
+        ["app", "gone", "kept", "other", "stopped"]
     );
 
     let started = push("current", 10, hooks_in("/etc", &["kept"], true));

@@ -280,16 +280,6 @@ impl Host {
         })
     }
 
-    /// Records that the host's release is too old, if it is and that is not recorded yet.
-    pub fn note_old_release(&mut self) {
-        let Some(text) = self.version.as_deref().and_then(describe_old_host) else {
-            return;
-        };
-        if self.problems.iter().all(|problem| problem.text != text) {
-            self.add_problem(Level::Problem, Check::Report, text);
-        }
-    }
-
     /// Records a name conflict between this member and an enrolled host.
     pub fn note_enrolled_namesake(&mut self) {
         let text = format!(
@@ -393,7 +383,9 @@ impl Host {
         let omitted = self.items.omitted.saturating_add(records.omitted);
 
         self.diagnose_state();
-        self.note_old_release();
+        if let Some(text) = self.version.as_deref().and_then(describe_old_host) {
+            self.add_problem(Level::Problem, Check::Report, text);
+        }
         let is_current = self.state == Presence::Reporting;
         let faults = self.list_faults();
         let faults = faults.filter(|fault| is_current || fault.check == Check::Rollout);

@@ -14,14 +14,11 @@ pub struct Overview {
     pub revision: u64,
     pub rollouts: Vec<ListedRollout>,
     pub drains: Vec<Drain>,
-    /// Always true. Programs of 0.8.0 would otherwise expect no queue for turns and reboots.
-    #[serde(default, rename = "hasRule")]
-    pub has_shared_queue: bool,
     #[serde(default)]
     pub out: Vec<ListedOut>,
     #[serde(default)]
     pub reboots: Vec<ListedReboot>,
-    /// Always true, except in the response of a cluster that is too old for this release.
+    /// Always true. Only the programs of 0.9.0 read it, and they refuse a response without it.
     #[serde(default)]
     pub has_coordinator: bool,
     /// The known service instances, including those that are currently down.
@@ -165,9 +162,6 @@ pub struct ListedHost {
     /// Whether an operator has drained the host.
     #[serde(default)]
     pub is_drained: bool,
-    /// Always false, because every host that a member serves sends its hook's settings. Scripts may read it.
-    #[serde(default)]
-    pub lacks_rule: bool,
     #[serde(default)]
     pub is_proven: bool,
     #[serde(default)]
@@ -211,9 +205,6 @@ pub struct OwnRecords {
     /// reboots. The keys have no `v3:` prefix or leading slash (see `to_service_keys`).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub needs_followers: Vec<String>,
-    /// Always true. Programs of 0.8.0 would otherwise expect no queue for turns and reboots.
-    #[serde(default, rename = "hasRule")]
-    pub has_shared_queue: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

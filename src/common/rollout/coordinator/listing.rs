@@ -34,7 +34,6 @@ impl Queue<'_> {
                     cause,
                 })
                 .collect(),
-            has_shared_queue: true,
             has_coordinator: true,
             ..Overview::default()
         };
@@ -139,7 +138,6 @@ impl Queue<'_> {
                 .find(|(out, _)| *out == host)
                 .map(|(_, cause)| cause),
             is_drained: self.state.has_drain(host, Cause::Operator),
-            lacks_rule: false,
             is_proven: participant.hook.trust.is_trusted(),
             has_never_passed: participant.hook.is_new,
             confirmed: participant.confirmed,

@@ -203,8 +203,7 @@ fn build_files(site: &str, resolved: &Resolved<'_>, values: &Values<'_>) -> Vec<
         items.push(json!({"dest": dest, "source-key": key, "syntax": "ansible", "mode": "0600"}));
     }
 
-    // A member of 0.8.0 expects instances of a service only if its hook names the announcer. Hosts
-    // drop this item.
+    // Hosts drop this item. Stored hooks have it, and a plan of 0.9.0 would show a change without it.
     if values.unit().is_some() {
         items.push(json!({"dest": to_announcer_path(site, service.name)}));
     }

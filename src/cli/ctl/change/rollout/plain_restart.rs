@@ -32,11 +32,7 @@ pub(super) async fn find_groups(
     selection: &RolloutSelection,
 ) -> Result<BTreeSet<Group>, Exit> {
     let query = RestartQuery::Find(hook.to_owned());
-    let found = match session.client.restart_plainly(&query).await {
-        // A member of 0.8.0 restarts only hooks with turns.
-        Err(error) if error.is_unsupported() => Vec::new(),
-        result => result?,
-    };
+    let found = session.client.restart_plainly(&query).await?;
 
     let mut groups = BTreeSet::from_iter(found.into_iter().map(|result| result.group));
     if let RolloutSelection::Named { key, api, .. } = selection {

@@ -57,13 +57,7 @@ impl AwaitedEvents {
         let started = Instant::now();
 
         let found = loop {
-            let read = || async {
-                match session.client.await_events(&query).await {
-                    // A member of 0.8.0 knows only state hooks.
-                    Err(error) if error.is_unsupported() => Ok(Default::default()),
-                    result => result,
-                }
-            };
+            let read = || session.client.await_events(&query);
             let found = deadline.retry(session, read).await?;
 
             let is_starting = |hook: &EventResult| hook.state == EventState::Starting;

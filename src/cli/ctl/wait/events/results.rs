@@ -139,7 +139,7 @@ impl HostResults {
     fn is_left_out(&self, hook: &EventResult) -> bool {
         let before = self.before.get(&to_id(hook));
         let was_heard = before.is_some_and(|state| *state != EventState::Silent);
-        hook.state == EventState::Unchecked || hook.state == EventState::Silent && !was_heard
+        hook.state == EventState::Silent && !was_heard
     }
 
     fn list_faults(&self, has_state_hooks: bool) -> Vec<String> {
@@ -257,9 +257,6 @@ fn describe_state(hook: &EventResult) -> String {
             format!("not run yet ({reason}); the hook catches up when it works again")
         }
         EventState::Silent => "silent; the hook catches up when the host is back".to_owned(),
-        EventState::Unchecked => {
-            "not checked, because this host or its member needs an upgrade".to_owned()
-        }
         EventState::Unknown => {
             "unknown, because the hook has restarted or skipped the change; see its journal"
                 .to_owned()

@@ -66,7 +66,7 @@ pub enum DialError {
     #[error("link refused by the peer: {0}")]
     IsCopy(String),
     /// The listener, which has this name, does not support the oldest cluster version that serves.
-    #[error("{0} runs a release before 0.8.0, which is not supported: upgrade it")]
+    #[error("{0} runs a release before 0.9.0, which is not supported: upgrade it")]
     TooOld(String),
 }
 

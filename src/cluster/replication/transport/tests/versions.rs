@@ -61,12 +61,11 @@ async fn start_peer(version: Option<u32>) -> (Member, UnboundedReceiver<bool>) {
 }
 
 #[tokio::test]
-async fn a_peer_below_version_9_is_named_with_the_remedy() {
-    let too_old = "m2 runs a release before 0.8.0, which is not supported: upgrade it";
+async fn a_peer_below_version_10_is_named_with_the_remedy() {
+    let too_old = "m2 runs a release before 0.9.0, which is not supported: upgrade it";
     for (version, expected) in [
         (None, Err(too_old.to_owned())),
-        (Some(8), Err(too_old.to_owned())),
-        (Some(9), Ok(ClusterVersion(9))),
+        (Some(9), Err(too_old.to_owned())),
         (Some(10), Ok(ClusterVersion(10))),
         (Some(11), Ok(ClusterVersion(11))),
     ] {
@@ -78,8 +77,8 @@ async fn a_peer_below_version_9_is_named_with_the_remedy() {
 }
 
 #[tokio::test]
-async fn a_peer_below_version_9_is_sent_nothing() {
-    for (version, is_sent_to) in [(8, false), (9, true)] {
+async fn a_peer_below_version_10_is_sent_nothing() {
+    for (version, is_sent_to) in [(9, false), (10, true)] {
         let (peer, mut links) = start_peer(Some(version)).await;
         let mut member = Endpoint::new(7, 1).await;
         member.peers.set_members(&[peer]);

@@ -25,10 +25,8 @@ const PREFIX: &str = "aside-";
 /// The end of the name of a folder until it has all files. Only such a folder is completed after a crash.
 const PARTIAL: &str = ".partial";
 
-/// The files and folders that are set aside. The member file is last: until then the data directory belongs to the member.
-const NAMES: [&str; 8] = [
-    copy::FOLDER,
-    copy::PARTIAL_FOLDER,
+/// The files and folders that are set aside after the copies. The member file is last: until then the data directory belongs to the member.
+const NAMES: [&str; 6] = [
     segment::FOLDER,
     snapshot::FOLDER,
     KEY_FILE,
@@ -151,7 +149,7 @@ fn complete(directory: &Path, partial: &Path) -> Result<PathBuf, StorageError> {
 }
 
 fn move_into(directory: &Path, folder: &Path) -> Result<(), StorageError> {
-    for name in NAMES {
+    for name in copy::FOLDERS.into_iter().chain(NAMES) {
         // The other moves are durable before the member file is moved.
         let moved = File::open(folder)
             .and_then(|folder| folder.sync_all())

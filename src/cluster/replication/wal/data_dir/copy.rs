@@ -17,10 +17,18 @@ use crate::wal::log::segment;
 use crate::wal::snapshot;
 
 /// The folder with the copy.
-pub(super) const FOLDER: &str = "before-version-9";
+const FOLDER: &str = "before-version-10";
 
 /// The name of that folder while it is written or removed.
-pub(super) const PARTIAL_FOLDER: &str = "before-version-9.partial";
+const PARTIAL_FOLDER: &str = "before-version-10.partial";
+
+/// The folders with copies, including those that the migration of an earlier release has left.
+pub(super) const FOLDERS: [&str; 4] = [
+    FOLDER,
+    PARTIAL_FOLDER,
+    "before-version-9",
+    "before-version-9.partial",
+];
 
 /// The file in the copy with the number of this release's last start. Every release counts its starts in the member
 /// file, so a higher number there shows that an old release has run since.
@@ -52,9 +60,9 @@ pub enum CopyError {
     Io(#[from] io::Error),
 }
 
-/// Returns whether `directory` holds a copy from before a migration, whether or not that copy is still valid.
+/// Returns whether `directory` holds a copy from before any migration, whether or not that copy is still valid.
 pub fn has_migration_copy(directory: &Path) -> bool {
-    directory.join(FOLDER).is_dir()
+    FOLDERS.iter().any(|name| directory.join(name).is_dir())
 }
 
 impl DataDir {

@@ -69,8 +69,6 @@ pub(crate) fn check(path: &Path, names: &[String]) -> Result<(), StorageError> {
         snapshot::FOLDER,
         super::MIGRATION_FOLDER,
         super::ORIGINAL_FOLDER,
-        super::copy::FOLDER,
-        super::copy::PARTIAL_FOLDER,
         LOST_AND_FOUND,
         IGNORE_ETCD,
         super::ETCD3_MARKER,
@@ -78,9 +76,10 @@ pub(crate) fn check(path: &Path, names: &[String]) -> Result<(), StorageError> {
         super::DEFAULTS_FILE,
     ];
     let is_etcd = |name: &str| path.join(name).join(MEMBER_FILE).is_dir();
+    let is_known = |name: &str| ours.contains(&name) || super::copy::FOLDERS.contains(&name);
     let mut others = names
         .iter()
-        .filter(|name| !ours.contains(&name.as_str()) && !is_side_file(name) && !is_aside(name));
+        .filter(|name| !is_known(name) && !is_side_file(name) && !is_aside(name));
 
     // A worker or a standby has no member file. Like a member, it must still start if somebody has saved a file here.
     let is_ours = has(LOCK_FILE) && ["members", "standby", ENROLMENT_FILE].into_iter().any(has);

@@ -15,7 +15,7 @@
 //! wal/      the log
 //! snap/     the snapshots
 //! aside-N/  a former member that was set aside, with its log and snapshots
-//! before-version-9/  a copy of the member from before its migration to cluster version 9
+//! before-version-N/  a copy of the member from before its migration to cluster version N
 //! ```
 
 pub(super) mod access;

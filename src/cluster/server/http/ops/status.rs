@@ -71,8 +71,6 @@ struct CertificateHolder {
 #[derive(Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct V3Status {
-    /// Always true. A console of 0.8.0 would otherwise hide the v3 keys.
-    enabled: bool,
     edit: bool,
     may_read: Vec<EncodedRange>,
 }
@@ -174,10 +172,7 @@ fn find_certificate_holder(api: &ApiState, caller: &Principal) -> Option<Certifi
 fn v3_status(api: &ApiState, caller: &Principal, may_edit: bool) -> V3Status {
     let view = api.service.applied();
     let Ok(rights) = view.store.rights(caller) else {
-        return V3Status {
-            enabled: true,
-            ..V3Status::default()
-        };
+        return V3Status::default();
     };
     let all = rights.is_all().then(|| KeyRange::prefix(b""));
     let readable = all
@@ -193,7 +188,6 @@ fn v3_status(api: &ApiState, caller: &Principal, may_edit: bool) -> V3Status {
     may_read.dedup();
     let may_write = rights.is_all() || rights.granted(Permission::Write).next().is_some();
     V3Status {
-        enabled: true,
         edit: may_edit && may_write,
         may_read,
     }

@@ -8,8 +8,7 @@ use oxetcd_base::access::{Need, Principal};
 use oxetcd_fleet::hook_keys::HostRight;
 use oxetcd_fleet::report::restarts::ORDERS_HEADER;
 use oxetcd_fleet::report::{
-    self, HEARTBEAT_HEADER, Heartbeat, ITEMS_BYTES_MAX, KNOWN, LIMIT_HEADER, RefusedHost, Report,
-    Role, WANTED,
+    self, HEARTBEAT_HEADER, Heartbeat, ITEMS_BYTES_MAX, KNOWN, RefusedHost, Report, Role, WANTED,
 };
 use oxetcd_lifecycle::membership::reports::{Proof, ReportRefusal};
 use oxetcd_system::net;
@@ -196,9 +195,6 @@ fn record_heartbeat<B>(
     if let Some(result) = result {
         reply.headers_mut().insert(HEARTBEAT_HEADER, result);
     }
-    reply
-        .headers_mut()
-        .insert(LIMIT_HEADER, HeaderValue::from(ITEMS_BYTES_MAX));
     reply
 }
 

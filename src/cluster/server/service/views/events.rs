@@ -201,12 +201,7 @@ impl Survey<'_> {
 
     /// Returns the state of a hook, or `None` unless it is an event hook that the write reaches.
     fn judge(&self, hook: &HostHook<'_>) -> Option<EventState> {
-        let Some(events) = &hook.item.events else {
-            let scope = guess_old_scope(hook.item)?;
-            self.list_keys(hook, &scope).next()?;
-            return Some(EventState::Unchecked);
-        };
-
+        let events = hook.item.events.as_ref()?;
         let keys = self.list_keys(hook, &events.scope);
         keys.clone().next()?;
 
@@ -282,17 +277,4 @@ fn find_inability(item: &Item) -> Option<String> {
         return Some(item.state.clone());
     }
     item.events.as_ref()?.inability.clone()
-}
-
-/// Returns the keys that an event hook of 0.8.0 may watch. Its report does not say whether it is recursive.
-fn guess_old_scope(item: &Item) -> Option<KeyScope> {
-    if item.progress.is_some() || item.hooks_from.is_some() || item.index.is_none() {
-        return None;
-    }
-
-    let label = item.key.as_deref()?;
-    Some(match label.strip_prefix("v3:") {
-        Some(key) => KeyScope::below(Api::V3, [key]),
-        None => KeyScope::below(Api::V2, [label]),
-    })
 }

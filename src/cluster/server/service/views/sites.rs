@@ -66,7 +66,7 @@ fn survey(store: &Store, reports: &Reports, site: &str, cas: &[P256Key]) -> Site
         has_held_services: false,
         cluster_version: store.version().0,
         clients: list_clients(store, reports, site, cas),
-        v3_urls: Some(list_v3_urls(store)),
+        v3_urls: list_v3_urls(store),
     };
 
     for (heard, _) in select_trusted(store, &reports.list_heard()) {

@@ -164,8 +164,6 @@ pub enum EventState {
     /// The hook is stopped, or cannot read its keys.
     Unable,
     Silent,
-    /// The hook's release reports no runs, or a member of such a release has relayed its report.
-    Unchecked,
     /// The hook is past the write, but its report does not say how that has ended.
     #[serde(other)]
     Unknown,

@@ -28,7 +28,6 @@ impl FleetState {
             }),
             taken_over: taken_over.map(|(key, _)| key.clone()).collect(),
             needs_followers: self.list_keys_to_confirm(host),
-            has_shared_queue: true,
         }
     }
 

@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     fn hear(name: &str) -> HeardReport {
-        let report = json!({"name": name, "role": "worker", "version": "0.8.0", "started": 1});
+        let report = json!({"name": name, "role": "worker", "version": "0.9.0", "started": 1});
         HeardReport {
             report: Arc::new(serde_json::from_value(report).expect("a report")),
             age: Duration::ZERO,

@@ -214,7 +214,7 @@ mod tests {
 
     fn judge(hooks: &Value, started: i64, presence: FollowerPresence, omitted: usize) -> bool {
         let report = json!({
-            "name": "lb", "role": "worker", "version": "0.8.0", "started": started,
+            "name": "lb", "role": "worker", "version": "0.9.0", "started": started,
             "hooks": hooks, "omitted": omitted,
         });
         let record = FollowerRecord {
@@ -290,7 +290,7 @@ mod tests {
             ("nginx", "not running", false),
         ] {
             let report = json!({
-                "name": "lb", "role": "worker", "version": "0.8.0", "started": 2,
+                "name": "lb", "role": "worker", "version": "0.9.0", "started": 2,
                 "hooks": [{"name": name, "state": state, "level": "ok"}],
             });
             let report: Report = serde_json::from_value(report).expect("a report");

@@ -423,9 +423,10 @@ def test_a_balancer_follows_its_backends_with_its_recorded_inputs(programs, proc
 
         # The pause keeps the new template from the balancer, but not the loss of a backend.
         site.member.ctl("rollout", "pause", "production.edge")
-        site.member.ctl("set", "/sites/production/services/edge/files/srv/edge.conf.j2", "bad")
+        site.member.ctl("update", "/sites/production/services/edge/files/srv~2Fedge.conf.j2", "bad")
         backend.run("touch", "/run/down")
-        wait_for(lambda: balancer.read("/srv/edge.conf") == "one: w1", "the balancer drops the backend")
+        wait_for(lambda: balancer.read("/run/steps"), "the balancer reloads")
+        assert balancer.read("/srv/edge.conf") == "one: w1"
         assert balancer.take_steps() == ["edge reload"]
         assert backend.take_steps() == []
 

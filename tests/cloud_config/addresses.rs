@@ -1,6 +1,7 @@
 //! The sources of the host's addresses. `tests/system/cases_clouds.sh` has those that cloud-init itself writes.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 
 use serde_json::json;
 
@@ -8,6 +9,7 @@ use crate::case::Host;
 use crate::command_line::{case, in_a_namespace, stderr_of};
 
 const INSTANCE_DATA: &str = "/run/cloud-init/instance-data.json";
+const FULL_INSTANCE_DATA: &str = "/run/cloud-init/instance-data-sensitive.json";
 
 fn put(host: &Host, path: &str, text: &str) {
     fs::create_dir_all(host.path(path).parent().expect("a folder")).expect("a folder");
@@ -67,6 +69,58 @@ fn azure_and_hetzner_are_read() {
             &json!({"ds": {"meta_data": metadata}}).to_string(),
         );
     }
+}
+
+#[test]
+fn the_addresses_come_from_roots_file_and_nothing_else_of_it_is_printed() {
+    let metadata =
+        json!({"local-ipv4": "10.0.0.2", "public-ipv4": "203.0.113.7", "ipv6": "hunter2"});
+    let full =
+        json!({"ds": {"meta_data": metadata}, "merged_cfg": {"password": "hunter2"}}).to_string();
+    check(FULL_INSTANCE_DATA, &full);
+
+    // From cloud-init 26.2.1 on, the public file has only a placeholder.
+    let host = new_host();
+    put(
+        &host,
+        INSTANCE_DATA,
+        r#"{"ds": "redacted for non-root user"}"#,
+    );
+    put(&host, FULL_INSTANCE_DATA, &full);
+    apply(&host, &["--from-cloud-init"]);
+    assert_eq!(private(&host).as_deref(), Some("10.0.0.2"));
+
+    put(&host, FULL_INSTANCE_DATA, &full[..full.len() - 2]);
+    let output = host.run(&case(""), &[], &["--from-cloud-init"]);
+    assert_eq!(output.status.code(), Some(1));
+    let printed = stderr_of(&output) + &String::from_utf8_lossy(&output.stdout);
+    assert!(
+        printed.contains(FULL_INSTANCE_DATA) && !printed.contains("hunter2"),
+        "{printed}"
+    );
+}
+
+#[test]
+#[ignore = "needs user namespaces, and setpriv"]
+fn without_access_to_roots_file_the_public_one_is_read() {
+    let host = new_host();
+    for (path, address) in [
+        (INSTANCE_DATA, "10.0.0.2"),
+        (FULL_INSTANCE_DATA, "10.0.0.3"),
+    ] {
+        put(
+            &host,
+            path,
+            &json!({"ds": {"meta_data": {"local-ipv4": address}}}).to_string(),
+        );
+    }
+    let forbidden = fs::Permissions::from_mode(0o000);
+    fs::set_permissions(host.path(FULL_INSTANCE_DATA), forbidden).expect("a mode");
+
+    let script = r#"setpriv --bounding-set=-dac_override,-dac_read_search "$2" --root "$1" --from-cloud-init"#;
+    let output = in_a_namespace(&host, script);
+    assert!(output.status.success(), "{}", stderr_of(&output));
+    assert_eq!(private(&host).as_deref(), Some("10.0.0.2"));
 }
 
 #[test]

@@ -27,7 +27,7 @@ case_instance_data() {
   done
 
   # The packaged unit gives the addresses to other units.
-  host_run h1 'cp /root/clouds/applied-ec2/run/cloud-init/instance-data.json /run/cloud-init'
+  host_run h1 'cp /root/clouds/applied-ec2/run/cloud-init/instance-data*.json /run/cloud-init'
   host_run h1 'echo "#cloud-config" >/etc/credstore/etcd.cloud-config && systemctl restart etcd-cloudinit'
   is $'10.114.0.2\n203.0.113.7' host_run h1 systemd-run --quiet --pipe -p EnvironmentFile=/etc/environment \
     printenv COREOS_PRIVATE_IPV4 COREOS_PUBLIC_IPV4

@@ -50,13 +50,10 @@ pub(super) fn choose(
     let file = without_exported(&host.text(ENVIRONMENT).unwrap_or_default());
     offer(note_invalid(parse_environment(&file), report), ENVIRONMENT);
 
-    let instance = metadata::read_instance_data(root)
+    let instance = metadata::InstanceData::read(root)
         .inspect_err(|error| report.note(Position::default(), error.to_string()))
         .unwrap_or_default();
-    offer(
-        metadata::from_instance_data(&instance),
-        metadata::INSTANCE_DATA,
-    );
+    offer(instance.addresses, instance.origin);
     for path in metadata::AFTERBURN_FILES {
         offer(
             metadata::from_afterburn(&host.text(path).unwrap_or_default()),
@@ -64,9 +61,8 @@ pub(super) fn choose(
         );
     }
 
-    let anchor = metadata::find_anchor(&instance);
     for candidate in interfaces::rank(detected) {
-        if Some(candidate.address) != anchor {
+        if Some(candidate.address) != instance.anchor {
             offer(
                 Addresses::from_list([candidate.address]),
                 &format!("the interface {}", candidate.interface),
@@ -74,7 +70,7 @@ pub(super) fn choose(
         }
     }
 
-    if instance["v1"]["platform"] == "gce" && chosen.get(Kind::PublicIpv4).is_none() {
+    if instance.is_on_gce && chosen.get(Kind::PublicIpv4).is_none() {
         report.note(Position::default(), "cloud-init stores no addresses on GCE; $public_ipv4 needs Afterburn or COREOS_PUBLIC_IPV4");
     }
     chosen

@@ -67,11 +67,11 @@ pub(super) fn load(root: &Path) -> Result<Loaded, SourceError> {
         }
     };
 
-    let instance = metadata::read_instance_data(root).unwrap_or_default();
+    let instance = metadata::InstanceData::read(root).unwrap_or_default();
     Ok(Loaded {
         name: path.display().to_string(),
         bytes,
-        addresses: metadata::from_instance_data(&instance),
+        addresses: instance.addresses,
         shared: true,
         parts,
         ..Loaded::default()

@@ -1,6 +1,7 @@
 //! Extracts the host's IP addresses from the cloud metadata on disk. The metadata comes from
 //! cloud-init, a config drive or Afterburn (CoreOS's metadata agent).
 
+use std::io::ErrorKind;
 use std::net::IpAddr;
 use std::path::Path;
 
@@ -11,8 +12,11 @@ use super::loaded::read_if_exists;
 use crate::addresses::{Addresses, Kind};
 use crate::interfaces::{self, InterfaceAddress};
 
-/// The file where cloud-init stores the metadata of the host.
-pub(crate) const INSTANCE_DATA: &str = "/run/cloud-init/instance-data.json";
+/// The file in which cloud-init stores the metadata of the host for root. It also has secrets.
+const FULL_INSTANCE_DATA: &str = "/run/cloud-init/instance-data-sensitive.json";
+
+/// The world-readable copy of that file. From cloud-init 26.2.1 on, it lacks the provider's metadata with the addresses.
+const PUBLIC_INSTANCE_DATA: &str = "/run/cloud-init/instance-data.json";
 
 /// The files to which Afterburn writes cloud metadata on Fedora CoreOS, Flatcar and Container Linux.
 pub(crate) const AFTERBURN_FILES: [&str; 3] = [
@@ -95,21 +99,49 @@ pub(super) fn read_json(path: &Path) -> Result<Value, SourceError> {
     })
 }
 
-/// Reads cloud-init's instance data below `root`. Returns JSON null if the file is missing or
-/// empty.
-pub(crate) fn read_instance_data(root: &Path) -> Result<Value, SourceError> {
-    read_json(&root.join(INSTANCE_DATA.trim_start_matches('/')))
+/// What cloud-init's instance data says about the host's addresses. It keeps nothing else, so no secret can be printed.
+#[derive(Default)]
+pub(crate) struct InstanceData {
+    /// The file that was read.
+    pub(crate) origin: &'static str,
+    pub(crate) addresses: Addresses,
+    /// DigitalOcean's anchor address, which looks private but is not on the private network.
+    pub(crate) anchor: Option<IpAddr>,
+    pub(crate) is_on_gce: bool,
 }
 
-pub(crate) fn from_instance_data(instance: &Value) -> Addresses {
-    find_addresses(&OBJECTS.map(|object| instance.pointer(object)))
-        .or(from_network_data(&instance["ds"]["network_json"]))
-}
+impl InstanceData {
+    /// Reads root's file below `root`, or the public one if root's is missing or may not be read.
+    ///
+    /// # Errors
+    ///
+    /// [`SourceError::Read`], [`SourceError::Json`]: the file exists, and cannot be read or parsed.
+    pub(crate) fn read(root: &Path) -> Result<Self, SourceError> {
+        for origin in [FULL_INSTANCE_DATA, PUBLIC_INSTANCE_DATA] {
+            match read_json(&root.join(origin.trim_start_matches('/'))) {
+                Ok(Value::Null) => {}
+                Ok(instance) => return Ok(Self::from_json(origin, &instance)),
+                Err(SourceError::Read { error, .. })
+                    if origin == FULL_INSTANCE_DATA
+                        && error.kind() == ErrorKind::PermissionDenied => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(Self::default())
+    }
 
-/// Returns DigitalOcean's anchor address, which looks private but is not on the private network.
-pub(crate) fn find_anchor(instance: &Value) -> Option<IpAddr> {
-    let anchor = instance.pointer("/ds/meta_data/interfaces/public/0/anchor_ipv4/ip_address")?;
-    anchor.as_str()?.parse().ok()
+    fn from_json(origin: &'static str, instance: &Value) -> Self {
+        let addresses = find_addresses(&OBJECTS.map(|object| instance.pointer(object)))
+            .or(from_network_data(&instance["ds"]["network_json"]));
+        let anchor = instance.pointer("/ds/meta_data/interfaces/public/0/anchor_ipv4/ip_address");
+
+        Self {
+            origin,
+            addresses,
+            anchor: anchor.and_then(|anchor| anchor.as_str()?.parse().ok()),
+            is_on_gce: instance["v1"]["platform"] == "gce",
+        }
+    }
 }
 
 /// Extracts the addresses from provider metadata objects. Earlier objects take precedence.

@@ -35,5 +35,3 @@ write_files:
             command: start
           - name: etcd-reboot.path
             command: start
-          - name: etcd-backup.timer
-            command: start

@@ -98,13 +98,14 @@ case_flatcar() {
     within 120 has_voters "$host" 3
     is "4001 7001 127.0.0.1:2379" print_ports "$host"
     is_active "$host" etcd-reboot.path
+    is_active "$host" etcd-backup.timer
     is "" host_run "$host" journalctl --quiet -o cat -p warning -t systemd-tmpfiles -t systemd-sysusers
     is "" host_run "$host" journalctl --quiet -o cat -p warning -u etcd-sysext
   done
   # h1 listens at its public address too, where managed TLS keeps strangers out.
   within 60 host_run h1 etcdctl doctor
   is "" print_exposure h1
-  is "etcd-reboot.path etcd.service" print_enabled h2
+  is "etcd-reboot.path etcd.service etcd-backup.timer" print_enabled h2
   within 60 host_run h2 etcdctl get /services/web/h2
   has_state h2 idle inactive
 
@@ -117,7 +118,7 @@ case_flatcar() {
 # Later boots keep the operator's changes, and so does an upgrade from a release that wrote no marker.
 scenario_flatcar_later_changes() {
   local defaults='/etc/etcd/default-api /etc/systemd/system/etcd.service.d/10-v3-addr.conf' step
-  host_run h1 "systemctl disable --now --quiet etcd-reboot.path && rm $defaults"
+  host_run h1 "systemctl disable --now --quiet etcd-reboot.path etcd-backup.timer && rm $defaults"
 
   for step in true 'rm /etc/etcd/.extension-installed'; do
     host_run h1 "$step && systemctl restart etcd-sysext"

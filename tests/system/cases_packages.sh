@@ -38,12 +38,12 @@ case_first_boot() {
   is enabled host_run h1 systemctl is-enabled probe
   within 20 is_active h1 etcd
   is "127.0.0.1:2379 127.0.0.1:4001 127.0.0.1:7001" print_listeners h1
-  is "etcd-cloudinit.service etcd.service" \
+  is "etcd-cloudinit.service etcd.service etcd-backup.timer" \
     host_run h1 "systemctl list-unit-files --no-legend --state=enabled 'etcd*' | cut -d' ' -f1 | xargs"
   is "etcd-server (<< 3.4~)" dpkg-deb -f "$SYSTEM_DEB" Breaks
   is "" dpkg-deb -f "$SYSTEM_DEB" Provides
 
-  host_run h1 'systemctl enable --now --quiet etcd-backup.timer && dpkg -r oxetcd' >/dev/null
+  host_run h1 'dpkg -r oxetcd' >/dev/null
   has_state h1 etcd-hooks inactive
   host_run h1 'mount --bind /var/lib/etcd /var/lib/etcd && dpkg -i /root/oxetcd.deb' >/dev/null
   within 20 is_active h1 etcd-backup.timer
@@ -53,6 +53,37 @@ case_first_boot() {
   is "" host_run h1 ls -A /var/lib/etcd
   is mine.yaml host_run h1 ls /etc/etcd/hooks.d
   is etcd.peer-secret host_run h1 ls /etc/credstore
+}
+
+# A new installation backs up a member, and no other host. A reinstallation keeps the operator's choice.
+case_backups() {
+  local count='ls /var/lib/etcd-backup | wc -l' advice='etcdctl doctor | grep -c "^warning *backups" || true'
+  boot_new h1
+  install h1
+  within 20 is_active h1 etcd
+  is_active h1 etcd-backup.timer
+  is enabled host_run h1 systemctl is-enabled etcd-backup.timer
+  is 0 host_run h1 "$advice"
+  is 1 host_run h1 "systemctl start etcd-backup; $count"
+
+  host_run h1 'systemctl disable --now --quiet etcd-backup.timer; rm /var/lib/systemd/timers/stamp-etcd-backup.timer'
+  host_run h1 dpkg -i /root/oxetcd.deb >/dev/null
+  is disabled host_run h1 'systemctl is-enabled etcd-backup.timer || true'
+  within 20 is_active h1 etcd
+  is 1 host_run h1 "$advice"
+  host_run h1 systemctl enable --now --quiet etcd-backup.timer
+  is 0 host_run h1 "$advice"
+
+  # A member that is down fails its backup. One that is no longer in use is skipped, which is no failure.
+  print_failure 1 host_run h1 'systemctl stop etcd; systemctl start etcd-backup' >/dev/null
+  host_run h1 'systemctl start etcd etcd-backup; systemctl disable --now --quiet etcd; systemctl start etcd-backup'
+  is 2 host_run h1 "$count"
+  is 'success 26' host_run h1 cat /var/lib/etcd-backup/.last-result
+
+  # The same holds with a worker's data directory.
+  host_run h1 'find /var/lib/etcd -mindepth 1 -delete; touch /var/lib/etcd/members; systemctl enable --quiet etcd; systemctl start etcd-backup'
+  is 2 host_run h1 "$count"
+  is "" host_run h1 systemctl list-units --plain --no-legend --failed 'etcd-backup*'
 }
 
 # repack_with_conffiles VERSION FILE: write a package of that version in which the options are conffiles, as in 0.1.0.
@@ -83,6 +114,7 @@ case_upgrade() {
   is "$previous" print_version h1
   within 20 is_active h1 etcd
   host_run h1 'etcdctl set /kept v2 && etcdctl v3 put kept v3 && echo ETCD_SNAPSHOT_COUNT=12345 >>/etc/default/etcd' >/dev/null
+  host_run h1 systemctl disable --now --quiet etcd-backup.timer
   before=$(print_property h1 etcd InvocationID)
 
   mkdir "$work/repository"
@@ -94,6 +126,9 @@ case_upgrade() {
   within 20 is_active h1 etcd
   is v2 host_run h1 etcdctl get /kept
   is v3 host_run h1 etcdctl v3 get --print-value-only kept
+
+  is disabled host_run h1 'systemctl is-enabled etcd-backup.timer || true'
+  has_state h1 etcd-backup.timer inactive
 
   is "oxetcd/$version" host_run h1 curl -s -o /dev/null -w '%header{server}' http://127.0.0.1:4001/v2/keys/kept
   host_run h1 "curl -s http://127.0.0.1:4001/metrics | grep -xF 'oxetcd_build_info{version=\"$version\"} 1'"

@@ -282,7 +282,7 @@ case_leftovers() {
   is 1 host_run h1 etcdctl get /kept
 
   # The stop stands for a reboot, which ends a timer that is not enabled.
-  host_run h1 'set -e; systemctl start etcd-backup.timer etcd-backup; systemctl stop etcd-backup.timer
+  host_run h1 'set -e; systemctl --quiet disable etcd-backup.timer; systemctl start etcd-backup.timer etcd-backup; systemctl stop etcd-backup.timer
     touch -d "2 days ago" /var/lib/etcd-backup/.last-success'
   within 70 host_run h1 'etcdctl doctor | grep "^problem.*overdue; enable etcd-backup.timer"'
   host_run h1 'set -e; systemctl --quiet enable etcd-backup.timer; systemctl start etcd-backup

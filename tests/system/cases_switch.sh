@@ -75,7 +75,7 @@ case_debian() {
   is h1 host_run h1 "${ctl[*]} member list | cut -d, -f3 | xargs"
   before=$(print_files "$member")
   succeeds "${ctl[*]} put new ours; systemctl start etcd-backup"
-  guide h1 from-etcd/backups >/dev/null
+  is_active h1 etcd-backup.timer
   guide h1 from-etcd/hook
   guide h1 from-etcd/hook-run >/dev/null
   within 30 host_run h1 'journalctl -u etcd-hook@greet -o cat | grep -x hello'

@@ -74,6 +74,7 @@ pub fn diagnose(answered: &[MemberAnswer], own: Vec<Finding>, has_quorum: bool) 
     findings.push(versions(&members));
     findings.extend(cluster_version(&members));
     findings.extend(migration_copies(&members));
+    findings.extend(missing_backups(&members));
     findings.extend(guest_writes(&members));
     findings.extend(joining(&members));
     if !has_expiry {
@@ -387,10 +388,7 @@ fn guest_writes(members: &[Member<'_>]) -> Option<Finding> {
 
 /// Warns of the copies from before a migration. No member may delete its own, because it is the operator's way back.
 fn migration_copies(members: &[Member<'_>]) -> Option<Finding> {
-    let keepers = members
-        .iter()
-        .filter(|(_, report)| report.metrics.number_or_0("oxetcd_migration_copy") > 0.0);
-    let names = Vec::from_iter(keepers.map(|(name, _)| *name));
+    let names = list_flagged(members, "oxetcd_migration_copy");
     if names.is_empty() {
         return None;
     }
@@ -406,12 +404,30 @@ fn migration_copies(members: &[Member<'_>]) -> Option<Finding> {
     ))
 }
 
+/// Warns of the members that make no nightly backups. An upgrade leaves their timer off, because the operator may want that.
+fn missing_backups(members: &[Member<'_>]) -> Option<Finding> {
+    let names = list_flagged(members, "oxetcd_backup_timer_unused");
+    (!names.is_empty()).then(|| {
+        finding(
+            Level::Warning,
+            "backups",
+            format!("{}: no nightly backups are made", names.join(", ")),
+            "on each: systemctl enable --now etcd-backup.timer; if you make backups in another way, mask that timer",
+        )
+    })
+}
+
+/// Lists the members for which the gauge `metric` is set.
+fn list_flagged<'a>(members: &[Member<'a>], metric: &str) -> Vec<&'a str> {
+    let flagged = members
+        .iter()
+        .filter(|(_, report)| report.metrics.number_or_0(metric) > 0.0);
+    flagged.map(|(name, _)| *name).collect()
+}
+
 /// Warns of members that admit no host, since access control has ended the proofs by address.
 fn joining(members: &[Member<'_>]) -> Option<Finding> {
-    let blocked = members
-        .iter()
-        .filter(|(_, report)| report.metrics.number_or_0("oxetcd_joining_blocked") > 0.0);
-    let names: Vec<&str> = blocked.map(|(name, _)| *name).collect();
+    let names = list_flagged(members, "oxetcd_joining_blocked");
     (!names.is_empty()).then(|| {
         finding(
             Level::Warning,

@@ -1,6 +1,7 @@
 //! The host: signals, the service manager, logging, and exit statuses.
 //!
 //! - [`atomic_file`]: atomic replacement of files.
+//! - [`backup_timer`]: whether the nightly backups are scheduled.
 //! - [`block_device`]: whether a disk responds.
 //! - [`cgroups`]: the control groups and the unit of a process.
 //! - [`client_name`]: `etcdctl` or `oxetcdctl`, in messages.
@@ -18,6 +19,7 @@
 //! - [`target`]: files that root writes where users may have links.
 
 pub mod atomic_file;
+pub mod backup_timer;
 pub mod block_device;
 pub mod cgroups;
 pub mod client_name;

@@ -7,6 +7,7 @@ mod etcd_snapshot;
 pub(crate) mod expired;
 pub(crate) mod export;
 mod exposure;
+mod headroom;
 pub(crate) mod import;
 mod keys_format;
 mod marks;

@@ -25,14 +25,27 @@ pub(super) async fn choose_name(directory: &Path) -> PathBuf {
     }
 }
 
-/// Removes the oldest backups of the cluster that made `latest`, until `keep` are left. Returns the number of backups of
-/// other clusters, which all stay: after a loss, they are the only ones with the keys.
+/// What a rotation has done besides keeping the wanted number of backups.
+pub(super) struct Rotation {
+    /// The number of backups of other clusters, which all stay: after a loss, they are the only ones with the keys.
+    pub(super) foreign: usize,
+    /// The number of further backups that were removed to make room.
+    pub(super) displaced: usize,
+}
+
+/// Removes the oldest backups of the cluster that made `latest`, until at most `keep` are left and `needs_room` is false.
+/// `latest` always stays.
 ///
 /// A backup does not name its cluster, but a new or restored cluster never has the id of an earlier member. So backups
 /// belong together if they share a member, directly or through the backups between them.
-pub(super) fn remove_old(directory: &Path, keep: u64, latest: &Path) -> io::Result<usize> {
+pub(super) fn remove_old(
+    directory: &Path,
+    keep: u64,
+    latest: &Path,
+    needs_room: impl Fn() -> bool,
+) -> io::Result<Rotation> {
     let mut members = BTreeSet::from_iter(read_member_ids(latest)?.unwrap_or_default());
-    let (mut kept, mut foreign) = (1, 0);
+    let (mut older, mut foreign) = (Vec::new(), 0);
 
     // Count `latest` as the newest whatever its time, because the clock of the host may have been wrong.
     for path in list_newest_first(directory)? {
@@ -51,13 +64,24 @@ pub(super) fn remove_old(directory: &Path, keep: u64, latest: &Path) -> io::Resu
         };
         if !is_own {
             foreign += 1;
-        } else if kept < keep {
-            kept += 1;
+        } else if (older.len() as u64) + 1 < keep {
+            older.push(path);
         } else {
             fs::remove_file(path)?;
         }
     }
-    Ok(foreign)
+
+    let mut displaced = 0;
+    while needs_room()
+        && let Some(oldest) = older.pop()
+    {
+        fs::remove_file(oldest)?;
+        displaced += 1;
+
+        // Some file systems count the space as free only once the removal is durable.
+        fs::File::open(directory)?.sync_all()?;
+    }
+    Ok(Rotation { foreign, displaced })
 }
 
 /// Lists the files with generated names.

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::{ArgMatches, Command, ValueHint, value_parser};
 use serde_json::{Value, json};
 
+use oxetcd_agent::backups;
 use oxetcd_base::util::plural::counted;
 use oxetcd_base::util::size::format_bytes;
 use oxetcd_base::util::user_file;
@@ -18,6 +19,7 @@ use oxetcd_system::host::{stderr, systemd};
 
 use super::destination::Destination;
 use super::expired::{self, Expired};
+use super::headroom::Headroom;
 use super::{etcd_snapshot, rotation};
 use crate::cluster::security::host_print;
 use crate::frame::args;
@@ -56,7 +58,7 @@ pub(crate) fn command() -> Command {
                     args::number(
                         "keep",
                         "COUNT",
-                        "Number of timestamped backups of this cluster to keep in the directory (default: all). Those of other clusters stay.",
+                        "Number of timestamped backups of this cluster to keep in the directory (default: all). Those of other clusters stay. Fewer are kept if the member of this host needs the disk space.",
                     ),
                     args::switch(
                         "local",
@@ -91,18 +93,32 @@ pub(crate) fn command() -> Command {
                     .value_parser(value_parser!(u64)),
                 ])
                 .args(expired::flags()),
+            Command::new("due")
+                .about("Print yes if etcd-backup.service must make a backup on this host, and otherwise no.")
+                .after_help("Example: etcdctl snapshot due")
+                .hide(true),
         ])
 }
 
 /// Save, check or restore a backup.
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let (verb, matches) = args::subcommand(matches)?;
+    if verb == "due" {
+        return print_due(global.output);
+    }
+
     let file = args::read_path(matches, "file");
     match verb {
         "save" => session::run(global, async |session| save(session, file, matches).await),
         "restore" => restore(global.output, file, matches),
         _ => print_status(file, global.output),
     }
+}
+
+fn print_due(format: Output) -> Result<(), Exit> {
+    let is_due = backups::begin_run().map_err(Exit::cannot("record", "the role of this host"))?;
+    let text = if is_due { "yes\n" } else { "no\n" };
+    format.print_result(text, &json!({"isDue": is_due}))
 }
 
 fn check<T>(read: impl FnOnce() -> T) -> T {
@@ -168,8 +184,16 @@ async fn save(session: &Session, file: &Path, matches: &ArgMatches) -> Result<()
         file.to_owned()
     };
 
+    let headroom = keep.and_then(|_| Headroom::find(file));
     let mut next = Destination::create(&complete).map_err(cannot_write(&complete))?;
-    download(session, &mut next, &complete, matches.get_flag("local")).await?;
+    download(
+        session,
+        &mut next,
+        &complete,
+        matches.get_flag("local"),
+        headroom.as_ref(),
+    )
+    .await?;
     let (content, mut json) = verify_download(&complete, next.content())?;
     next.commit().map_err(cannot_write(&complete))?;
 
@@ -184,15 +208,35 @@ async fn save(session: &Session, file: &Path, matches: &ArgMatches) -> Result<()
         stderr::line(format_args!("saved to stdout: {content}"));
     }
 
-    if let Some(keep) = keep {
-        let foreign = rotation::remove_old(file, keep, &complete).map_err(cannot_write(file))?;
-        if foreign > 0 {
-            stderr::line(format_args!(
-                "kept {} of another cluster in {}, which only you can remove",
-                counted(foreign, "backup", "backups"),
-                file.display()
-            ));
-        }
+    match keep {
+        Some(keep) => rotate(file, keep, &complete, headroom.as_ref()).map_err(cannot_write(file)),
+        None => Ok(()),
+    }
+}
+
+/// Removes old backups from `directory`, and says where the result differs from `keep` files.
+fn rotate(
+    directory: &Path,
+    keep: u64,
+    latest: &Path,
+    headroom: Option<&Headroom>,
+) -> io::Result<()> {
+    let bytes = latest.metadata()?.len();
+    let needs_room = || headroom.is_some_and(|headroom| headroom.is_short(bytes));
+    let rotation = rotation::remove_old(directory, keep, latest, needs_room)?;
+
+    if rotation.displaced > 0 {
+        stderr::line(format_args!(
+            "warning: removed {} early, because the member of this host needs the space for its snapshots",
+            counted(rotation.displaced, "old backup", "old backups"),
+        ));
+    }
+    if rotation.foreign > 0 {
+        stderr::line(format_args!(
+            "kept {} of another cluster in {}, which only you can remove",
+            counted(rotation.foreign, "backup", "backups"),
+            directory.display()
+        ));
     }
     Ok(())
 }
@@ -229,6 +273,7 @@ async fn download(
     destination: &mut Destination,
     path: &Path,
     is_local: bool,
+    headroom: Option<&Headroom>,
 ) -> Result<(), Exit> {
     let page = if is_local {
         "/v2/snapshot?local=true"
@@ -242,7 +287,11 @@ async fn download(
         .download(&Request::page(page), |piece| {
             written += piece.len() as u64;
             progress.show_throttled(|| format!("{} saved", format_bytes(written)));
-            result = destination.append(&piece);
+            result = headroom
+                .map_or(Ok(()), |headroom| {
+                    headroom.check_download(piece.len() as u64, written)
+                })
+                .and_then(|()| destination.append(&piece));
             result.is_ok()
         })
         .await;

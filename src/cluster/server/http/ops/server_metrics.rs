@@ -11,9 +11,10 @@ use oxetcd_base::cluster::Address;
 use oxetcd_base::metrics::Sample;
 use oxetcd_base::proto::VERSION;
 use oxetcd_base::util::mutex::lock;
+use oxetcd_lifecycle::bootstrap::DirectoryRecord;
 use oxetcd_lifecycle::migrate::has_migration_copy;
 use oxetcd_system::config::table::help::COMMIT;
-use oxetcd_system::host::{memory_limit, process};
+use oxetcd_system::host::{backup_timer, memory_limit, process};
 use oxetcd_system::limits::{Budget, Resource};
 use oxetcd_system::net::tls::Acceptor;
 
@@ -149,14 +150,16 @@ impl ServerMetrics {
                 memory_limit::read(),
                 process::read_address_space(),
                 has_migration_copy(&data_dir),
+                DirectoryRecord::open().is_some() && backup_timer::is_unused(),
             )
         });
-        let Ok(Ok((usage, space, memory, address_space, has_copy))) =
+        let Ok(Ok((usage, space, memory, address_space, has_copy, lacks_timer))) =
             tokio::time::timeout(SYSTEM_TIMEOUT, measured).await
         else {
             return;
         };
 
+        sample.set("oxetcd_backup_timer_unused", lacks_timer.into());
         sample.set("oxetcd_migration_copy", has_copy.into());
         sample.set_fraction("process_cpu_seconds_total", usage.cpu.as_secs_f64());
         sample.set("process_resident_memory_bytes", usage.memory);

@@ -6,7 +6,9 @@
 //! - `.timer-started` exists if the timer has run without being enabled.
 //!
 //! The unit `etcd-backup.service` writes these files itself, so a failure is recorded even if the
-//! backup command is killed or cannot start.
+//! backup command is killed or cannot start. `due` decides whether a host makes backups at all.
+
+mod due;
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -16,24 +18,18 @@ use std::{env, fmt, fs};
 use serde::Serialize;
 
 use oxetcd_fleet::report::{Item, Level};
+use oxetcd_system::host::backup_timer;
+
+pub use due::{begin_run, find_member_directory};
 
 /// The state directory of `etcd-backup.service`. `ETCDCTL_BACKUP_STATE` overrides it.
 const DIRECTORY: &str = "/var/lib/etcd-backup";
 
+/// The file with the result of the last run.
+const RESULT_FILE: &str = ".last-result";
+
 /// The file that shows that the backup timer was started, but not enabled.
 const TIMER_STARTED: &str = "/var/lib/etcd-backup/.timer-started";
-
-/// The symlinks that show that the backup timer is enabled, permanently or until the next boot.
-const TIMER_LINKS: [&str; 2] = [
-    "/etc/systemd/system/timers.target.wants/etcd-backup.timer",
-    "/run/systemd/system/timers.target.wants/etcd-backup.timer",
-];
-
-/// The file that systemd touches each time that `etcd-backup.timer` fires.
-const TIMER_STAMP: &str = "/var/lib/systemd/timers/stamp-etcd-backup.timer";
-
-/// The default age at which a backup is overdue: one day, plus the timer's random delay, plus an hour of margin.
-const AGE_HOURS_MAX: u64 = 26;
 
 const HOUR: u64 = 3600;
 
@@ -53,14 +49,15 @@ impl BackupStatus {
         let custom_directory = env::var_os("ETCDCTL_BACKUP_STATE").filter(|path| !path.is_empty());
         let scheduled_at = match &custom_directory {
             Some(directory) => modified(directory),
-            None => TIMER_LINKS
+            None if !due::is_expected() => return Ok(None),
+            None => backup_timer::LINKS
                 .iter()
                 .chain([&TIMER_STARTED])
                 .find_map(modified),
         };
 
         let directory = custom_directory.map_or(PathBuf::from(DIRECTORY), PathBuf::from);
-        let record = match fs::read_to_string(directory.join(".last-result")) {
+        let record = match fs::read_to_string(directory.join(RESULT_FILE)) {
             Ok(text) => Some(text),
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
             Err(_) if scheduled_at.is_none() => return Ok(None),
@@ -74,13 +71,15 @@ impl BackupStatus {
         let hours = age.first().and_then(|hours| hours.parse::<u64>().ok());
         let age_max = match oxetcd_base::util::duration::parse(&age.join(" ")) {
             Ok(length) => length.as_secs(),
-            Err(_) => hours.unwrap_or(AGE_HOURS_MAX).saturating_mul(HOUR),
+            Err(_) => hours.map_or(backup_timer::INTERVAL_MAX.as_secs(), |hours| {
+                hours.saturating_mul(HOUR)
+            }),
         };
 
         let succeeded_at = modified(directory.join(".last-success"));
         // If there is no record, assume that the last backup
         // was made when the systemd timer last fired.
-        let timer_stamp = modified(TIMER_STAMP);
+        let timer_stamp = modified(backup_timer::STAMP);
         let elapsed_at = if record.is_none() { timer_stamp } else { None };
         let since = scheduled_at.and(succeeded_at.or(scheduled_at.max(elapsed_at)));
 

@@ -36,100 +36,111 @@ END
   sed 's,/services/app,/services/v3,; $a api: v3' "$disk/etc/etcd/hooks.d/instances.yaml" >"$disk/etc/etcd/hooks.d/v3.yaml"
 }
 
-# older_add_former_defaults HOST: give a running host hooks that rely on the previous release's defaults, and one that takes turns.
-older_add_former_defaults() {
-  local disk
-  disk=$(host_disk "$1")
-  mkdir -p "$disk"/root/{former,confd/conf.d,confd/templates}
+# older_print_hook NAME [SETTING]...: print a hook that renders the permanent `value` and the expiring `primary`, and logs its command.
+older_print_hook() {
+  cat <<END
+key: /former/$1
+templates: [{dest: /etc/former-$1, inline: "{{ get('/former/$1/value') }} {{ get('/former/$1/primary') }}\n"}]
+command: echo "$1 \$(cat /etc/former-$1)" >>/var/log/commands; grep -qv broken /etc/former-$1
+END
+  printf '%s\n' "${@:2}"
+}
 
-  cat >"$disk/root/former/script.yaml" <<'END'
-key: /former/script
-templates: [{dest: /etc/former-script, inline: "{{ get('/former/script') }}\n"}]
-command: |
-  false
-  echo script >>/var/log/commands
-END
-  cat >"$disk/root/former/lenient.yaml" <<'END'
-key: /former/workers
-templates: [{dest: /etc/former-lenient, inline: "{{ get('/former/workers') * 2 }}\n"}]
-command: echo lenient >>/var/log/commands
-END
-  cat >"$disk/root/former/halted.yaml" <<'END'
-key: /former/halted
-templates: [{dest: /etc/former-halted, inline: "{{ get('/former/halted') }}\n"}]
-command: echo halted >>/var/log/commands
-verify: grep -qv bad /etc/former-halted
-verify-timeout: 2
-healthy-for: 0
-services: []
-on-failure: rollback
-rollout: {at-once: 1}
-END
+# older_add_former_hooks HOST: give a running host the hooks to which this release applies other rules than the previous one.
+older_add_former_hooks() {
+  local folder name
+  folder=$(host_disk "$1")/root/former
+  mkdir -p "$folder"
 
-  echo '{{if getv "/former/confd/debug"}}debug {{end}}{{getv "/former/confd/port"}}' >"$disk/root/confd/templates/confd.tmpl"
-  cat >"$disk/root/confd/conf.d/confd.toml" <<'END'
-[template]
-src = "confd.tmpl"
-dest = "/etc/former-confd"
-keys = ["/former/confd"]
-reload_cmd = "false\necho confd >>/var/log/commands"
+  for name in implied written; do
+    older_print_hook "$name" "verify: grep -qv bad /etc/former-$name" 'verify-timeout: 2' 'healthy-for: 0' 'services: []' >"$folder/$name.yaml"
+  done
+  printf '%s\n' 'on-failure: rollback' 'rollout: {at-once: 1}' >>"$folder/written.yaml"
+  older_print_hook plain >"$folder/plain.yaml"
+
+  cat >"$folder/mistake.yaml" <<'END'
+key: /former/mistake
+templates: [{dest: /etc/former-mistake, inline: "{{ get('/former/mistake') }}\n"}]
+command: echo "mistake ${host}" >>/var/log/commands
 END
-  host_run "$1" 'cd /root && etcdctl hook convert confd/conf.d/confd.toml >former/confd.yaml && install -m 644 former/*.yaml /etc/etcd/hooks.d'
+  cat >"$folder/key.yaml" <<'END'
+key: /former/key
+files: [{dest: /etc/former-key, copy: /former/key}]
+command: echo key >>/var/log/commands
+END
+  host_run "$1" 'install -m 644 /root/former/*.yaml /etc/etcd/hooks.d'
 }
 
 # older_has_status HOST HOOK PATTERN: succeed if the hook's line in the host's status matches.
 older_has_status() { host_run "$1" "etcdctl hook status | grep -E '^$2 .* ($3)'"; }
 
-older_is_halted() {
+# older_has_everywhere HOOK TEXT: succeed if the hook's file has this text on all hosts.
+older_has_everywhere() {
   local host
-  for host in h1 h2 h3; do
-    older_has_status "$host" halted 'halted|not changed|rolled back' || return
-    [ "$(host_run "$host" cat /etc/former-halted)" = good ] || return
-  done
+  for host in h1 h2 h3; do [ "$(host_run "$host" cat "/etc/former-$1")" = "$2" ] || return; done
 }
 
-# older_use_former_defaults: let those hooks write their files under the previous release, and halt the rollout.
-older_use_former_defaults() {
+# older_is_halted PRIMARY: succeed if both rollouts are halted, and all hosts have the good value with this primary.
+older_is_halted() {
   local host hook
-  host_run h1 'set -e; etcdctl set /former/script one; etcdctl set /former/workers 4; etcdctl set /former/halted good
-    etcdctl set /former/confd/debug false; etcdctl set /former/confd/port 80' >/dev/null
-  for host in h1 h2 h3; do older_add_former_defaults "$host"; done
-  for host in h1 h2 h3; do
-    for hook in script lenient halted confd; do within 60 older_has_status "$host" "$hook" 'up to date'; done
+  for hook in implied written; do
+    for host in h1 h2 h3; do older_has_status "$host" "$hook" 'halted|not changed|rolled back' || return; done
+    older_has_everywhere "$hook" "good $1" || return
   done
-
-  host_run h1 etcdctl set /former/halted bad >/dev/null
-  within 60 older_is_halted
 }
 
-# older_check_dry_run HOST: check that the new programs name the template and the script, but not the converted resource.
+# older_print_halts: print the host and the time of each halt.
+older_print_halts() {
+  { host_run h1 etcdctl -o json rollout status || true; } 2>/dev/null | python3 -c 'import json, sys
+print([(one["hook"], one["halt"]["host"], one["halt"]["time"]) for one in json.load(sys.stdin)["rollouts"] if one["halt"]])'
+}
+
+# older_use_former_hooks: let those hooks write their files under the previous release, and halt two rollouts.
+older_use_former_hooks() {
+  local host hook
+  for hook in implied written plain; do
+    host_run h1 "etcdctl set /former/$hook/value good && etcdctl set /former/$hook/primary pg1 --ttl 7200" >/dev/null
+  done
+  host_run h1 etcdctl set /former/mistake one >/dev/null
+  openssl genpkey -algorithm ed25519 | host_run h1 etcdctl set /former/key >/dev/null
+
+  for host in h1 h2 h3; do older_add_former_hooks "$host"; done
+  for host in h1 h2 h3; do
+    for hook in implied written plain mistake key; do within 90 older_has_status "$host" "$hook" 'up to date'; done
+  done
+
+  for hook in implied written; do print_failure 5 host_run h1 etcdctl set "/former/$hook/value" bad --wait >/dev/null; done
+  within 60 older_is_halted pg1
+}
+
+# older_check_dry_run HOST: check that the new programs name the hook that they refuse, and no other.
 older_check_dry_run() {
   local said
   said=$(print_failure 1 host_run "$1" 'cd /root && dpkg -x oxetcd_new.deb new && new/usr/bin/etcdctl hook run --once --all')
-  says "$said" 'lenient: error: .*repeats a text' 'script: note: .*first failure' '/etc/former-confd is up to date'
-  if grep -E 'confd: (note|warning|error)' <<<"$said"; then fail "the dry run names the converted resource"; fi
+  says "$said" 'mistake.*[$][{]host[}]' '/etc/former-key is up to date'
+  if grep -i error <<<"$said" | grep -v mistake; then fail "the dry run refuses another hook"; fi
 }
 
-# older_check_new_defaults: check how those hooks treat their next changes, and remove them.
-older_check_new_defaults() {
-  local host
-  for host in h1 h2 h3; do
-    is 44 host_run "$host" cat /etc/former-lenient
-    host_run "$host" "echo 'strict: false' >>/etc/etcd/hooks.d/lenient.yaml"
+# older_check_new_rules: check how those hooks treat their next changes, and remove them.
+older_check_new_rules() {
+  local host hook halts
+  halts=$(older_print_halts)
+  for hook in implied written; do host_run h1 etcdctl set "/former/$hook/primary" pg2 --ttl 7200 >/dev/null; done
+  within 60 older_is_halted pg2
+  is "$halts" older_print_halts
+  for host in h1 h2 h3; do is "" host_run "$host" "grep 'bad pg2' /var/log/commands || true"; done
+
+  # The previous release has saved no good files for this hook.
+  print_failure 5 host_run h1 etcdctl set /former/plain/value broken --wait >/dev/null
+  within 60 older_has_everywhere plain 'good pg1'
+
+  for hook in implied written plain; do
+    print_failure 0 host_run h1 etcdctl set "/former/$hook/value" fixed --wait >/dev/null
   done
-
-  print_failure 5 host_run h1 etcdctl set /former/script two --wait >/dev/null
-  print_failure 0 host_run h1 etcdctl set /former/confd/port 81 --wait >/dev/null
-  print_failure 0 host_run h1 etcdctl set /former/halted fixed --wait >/dev/null
-
+  older_has_everywhere implied 'fixed pg2'
+  older_has_everywhere written 'fixed pg2'
   for host in h1 h2 h3; do
-    within 30 older_has_status "$host" lenient 'up to date'
-    is 1 host_run "$host" grep -cx lenient /var/log/commands
-    is 1 host_run "$host" grep -cx script /var/log/commands
-    is 2 host_run "$host" grep -cx confd /var/log/commands
-    is 'debug 81' host_run "$host" cat /etc/former-confd
-    is fixed host_run "$host" cat /etc/former-halted
-    host_run "$host" 'cd /etc/etcd/hooks.d && rm script.yaml lenient.yaml halted.yaml confd.yaml'
+    host_run "$host" 'cd /etc/etcd/hooks.d && rm implied.yaml written.yaml plain.yaml mistake.yaml key.yaml'
   done
 }
 
@@ -193,7 +204,7 @@ older_check_refusal() {
 }
 
 case_older_members() { # optional
-  local host document before
+  local host document before halts
   : "${SYSTEM_PREVIOUS_DEB:?set it to the package of the previous release}"
   document=$(older_print_document)
   for host in h1 h2 h3; do
@@ -207,22 +218,29 @@ case_older_members() { # optional
   within 60 older_is_settled
   host_run h1 'etcdctl set /message hello --wait; etcdctl set /config/app/port 8080 --wait' >/dev/null 2>&1
   within 60 older_is_settled
-  older_use_former_defaults
+  older_use_former_hooks
   older_start_client
   before=$(older_print_effects)
+  halts=$(older_print_halts)
+  says "$halts" implied written
 
   for host in h1 h2 h3; do
     cp "$SYSTEM_DEB" "$(host_disk "$host")/root/oxetcd_new.deb"
     older_check_dry_run "$host"
     older_switch "$host" upgrade/install "$SYSTEM_DEB"
+    within 60 older_is_halted pg1
   done
 
   # A wait for a key that alters no file returns only when the restarted hooks have caught up.
   host_run h1 'etcdctl set /config/app/unused 1 --wait' >/dev/null 2>&1
-  within 60 older_is_halted
-  for host in h1 h2 h3; do within 60 older_has_status "$host" lenient failing; done
+  within 60 older_is_halted pg1
+  is "$halts" older_print_halts
+  within 60 host_run h1 'etcdctl host list | grep -c "mistake: " | grep -x 3 && ! etcdctl host list | grep "mistake: up to date"'
   diff <(echo "$before") <(older_print_effects) >&2 || fail "the upgrade has touched a service or a file"
-  older_check_new_defaults
+  older_check_new_rules
+
+  # The upgrade has not enabled the backups, so doctor advises that.
+  says "$(host_run h1 'etcdctl doctor || true')" '^warning +backups +h., h., h.:'
 
   # One member goes back, takes a change, and goes forward again, while its service keeps running.
   before=$(print_property h2 app InvocationID)

@@ -37,6 +37,29 @@ shop_deploy_version() {
   is "$balancer" shop_print_starts nginx h4
 }
 
+# shop_print_effects: print what a restart, a reload, a rewritten file, or the end of a halt would change.
+shop_print_effects() {
+  local host
+  shop_print_all_starts
+  host_run h4 'systemctl show -P ExecReload nginx; stat -c "%n %i %a %y" /etc/nginx/conf.d/shop.conf'
+  for host in h2 h3; do host_run "$host" 'stat -c "%n %i %a %y" /etc/systemd/system/shop.service /srv/shop/index.html'; done
+  older_print_halts
+}
+
+# shop_halt: halt the rollout of the backends. An apply would undo its failure, so this writes the unit's key directly.
+shop_halt() {
+  sed 's,^ExecStart=.*,ExecStart=/bin/false,' "$(shop_path unit)" |
+    print_failure 5 host_run h1 etcdctl set /sites/production/services/shop/files/etc~2Fsystemd~2Fsystem~2Fshop.service --wait >/dev/null
+  within 60 shop_is_halted
+  says "$(older_print_halts)" shop
+}
+
+shop_is_halted() {
+  local host
+  for host in h2 h3; do older_has_status "$host" shop 'halted|not changed|rolled back' || return; done
+  shop_serves h4 h2 h3
+}
+
 case_older_site() { # optional
   local before host version
   SYSTEM_DEB=${SYSTEM_PREVIOUS_DEB:?set it to the package of the previous release} shop_start_older
@@ -58,10 +81,20 @@ case_older_site() { # optional
   before=$(shop_print_all_starts)
   says "$(print_failure 4 shop_run 'etcdctl site join ../previous/oxetcd.deb')" '^h2: .* newer .*--allow-older'
   says "$(print_failure 0 shop_run 'etcdctl site join --allow-older ../previous/oxetcd.deb')" '^h1 +unchanged' '^h4 +changed'
+  is "$before" shop_print_all_starts
 
+  # All hosts are upgraded during a halt, which only the next apply ends.
+  shop_halt
+  before=$(shop_print_effects)
   shop_guide upgrade/site
   version=$(dpkg-deb --field "$SYSTEM_DEB" Version)
   is 4 shop_run "etcdctl host list | grep -cF ' ${version%-*}'"
+  within 60 shop_is_halted
+  diff <(echo "$before") <(shop_print_effects) >&2 || fail "the upgrade has touched a service, a file or the halt"
+
+  before=$(shop_print_all_starts)
+  print_failure 0 shop_run 'etcdctl apply .' >/dev/null
+  is '[]' older_print_halts
   shop_check_mixed_fleet
   print_failure 0 shop_run 'etcdctl cluster-version raise; etcdctl apply .' >/dev/null
   is "$before" shop_print_all_starts

@@ -328,3 +328,17 @@ def test_a_command_may_not_wait_for_its_own_hook(programs, processes, kind):
     assert wait_for(lambda: status.exists() and status.read_text(), "the command ends") == "4\n"
     assert "would wait for its own hook" in (host.folder / "said").read_text()
     ci.member.ctl("get", "/config/run/done", status=4)
+
+
+def test_the_history_keeps_the_status_of_each_host_without_the_output(programs, processes):
+    ci = Pipeline(programs, processes)
+    _, failing = add_hosts(ci, "w1", "w2")
+    failing.flag("fail-now")
+    write(ci, "now", status=5)
+
+    shown = ci.member.ctl("-o", "json", "history", "--show", str(ci.list_changes()[0]["id"]))
+    assert json.loads(shown)["events"] == [
+        {"host": "w1", "hook": "app", "result": "succeeded"},
+        {"host": "w2", "hook": "app", "result": "failed", "failure": "exit 3"},
+    ]
+    assert "no room" not in shown

@@ -93,10 +93,11 @@ def test_a_job_reports_the_manual_undo_of_its_change(ci):
 
 
 @pytest.mark.parametrize("api", ["v2", "v3"])
-def test_a_halt_names_an_untracked_key_and_no_change_that_has_succeeded(ci):
+def test_a_halt_names_an_unrecorded_write_and_no_change_that_has_succeeded(ci):
     template = {"inline": "{{ get('/config/secrets/password', '') ~ get('/config/app/value') }}"}
     host = ci.add_host("w1", key=[PREFIX, "/config/secrets"], template=template)
     ci.start_job(value="good").finish(0)
+    ci.member.ctl("history", "--untrack", "/config/secrets", "--api", ci.api)
 
     ci.member.ctl(*(["v3", "put"] if ci.api == "v3" else ["set"]), "/config/secrets/password", "bad")
     host.wait_for("rolled back", "good")
@@ -108,7 +109,7 @@ def test_a_halt_names_an_untracked_key_and_no_change_that_has_succeeded(ci):
 
 
 @pytest.mark.parametrize("api", ["v2", "v3"])
-def test_a_temporary_key_of_a_role_does_not_get_the_change_of_root_undone(ci):
+def test_an_expiring_key_is_no_suspect_even_if_the_hook_reads_it(ci):
     template = {"inline": "{{ get('/config/app/flag', '') ~ get('/config/app/value') }}"}
     ci.add_host("w1", template=template)
     ci.ctl("rollout", "pause", PREFIX)
@@ -122,5 +123,5 @@ def test_a_temporary_key_of_a_role_does_not_get_the_change_of_root_undone(ci):
     ci.ctl("rollout", "unpause", PREFIX)
 
     suspects = wait_for(lambda: ci.read_outcome(change).get("suspects"), "the change fails", interval=0.2)
-    assert suspects == [{"kind": "change", "id": change}, {"kind": "untracked-key", "key": PREFIX}]
-    assert ci.get() == "good"
+    assert suspects == [{"kind": "change", "id": change}]
+    assert ci.get() == "first"

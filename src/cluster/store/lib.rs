@@ -55,7 +55,9 @@ use oxetcd_base::cluster::{ClusterVersion, Member, MemberId};
 pub use self::tree::{path, reserved};
 pub use self::watch::history;
 pub(crate) use apply::EXPIRE_MAX;
-pub use audit::{HistoryCommand, HistoryOperation, LoggedChange, LoggedCommand};
+pub use audit::{
+    HistoryCommand, HistoryOperation, LoggedChange, LoggedCommand, WatchUpdate, WholeChange,
+};
 pub use command::{
     Absent, Check, Command, CommandId, Condition, FleetDecision, KeyRenewals, LogEntry, Stamped,
     VersionRaise,

@@ -11,7 +11,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use oxetcd_base::api::Api;
 
-use crate::rollout::ChangeOutcome;
+use crate::change_details::{EventStatus, Omissions, WatchedKey};
+use crate::rollout::{ChangeOutcome, HookResult};
 
 pub const HISTORY_PATH: &str = "/v2/history";
 
@@ -82,6 +83,10 @@ pub struct KeyDiff {
     /// now. Set only in a [`PlannedChange`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub other_file: Option<String>,
+    /// Whether only those who may write the key see its values, because nobody has asked to record
+    /// them. In a response, it is set only if the values are withheld for that reason.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_restricted: bool,
 }
 
 /// The changes that `etcdctl apply` would make, found by comparing the store with [`WantedKeys`].
@@ -181,7 +186,7 @@ impl ApplyRequest {
 pub struct UndoRequest {
     pub id: u64,
     /// Whether to allow the undo even if it removes every key below one of the prefixes that the
-    /// change covers.
+    /// change covers, or if the history lacks the values of some keys.
     #[serde(default)]
     pub force: bool,
     #[serde(default)]
@@ -236,9 +241,11 @@ pub struct HistoryEntry {
     pub key_count: usize,
     pub keys: Vec<KeyDiff>,
     pub has_values: bool,
-    /// Whether the history lacks some of the change's keys or values. If so, the change cannot be
-    /// undone.
+    /// Whether the history lacks some of the change's keys or values. If so, an undo needs `force`.
     pub is_partial: bool,
+    /// What an undo of the change cannot restore or, for an undo, what it has not restored.
+    #[serde(default, skip_serializing_if = "Omissions::is_empty")]
+    pub not_restored: Omissions,
     /// Whether the change includes secret keys. If so, its values are omitted unless the query asks
     /// for secrets.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -253,6 +260,12 @@ pub struct HistoryEntry {
     /// The ID of the change that undid this change. Set only for recent changes whose keys a hook watches.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub undone_by: Option<u64>,
+    /// The state hooks that have failed with this change. Set only if the query names its ID.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failures: Vec<HookResult>,
+    /// The results of the event hooks, if a client has waited for them. Set only if the query asks for values.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub events: Vec<EventStatus>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -288,6 +301,13 @@ pub struct HistoryPage {
     /// The keys outside those prefixes whose changes the history records, as far as the caller may read them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tracked_keys: Vec<TrackedKey>,
+    /// The keys whose changes the history records because state hooks watch them. If the query names
+    /// a key, only those that include it are listed, and otherwise those that the caller may read.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub watched: Vec<WatchedKey>,
+    /// The prefixes that an administrator has excluded from `watched`, selected in the same way.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub excluded: Vec<TrackedPrefix>,
     /// The caller's identity, in the format of [`HistoryEntry::by`].
     pub caller: String,
     /// Whether the queried key is secret. Absent unless the query names a keyspace and a key that

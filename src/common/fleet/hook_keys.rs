@@ -66,9 +66,7 @@ pub enum Distrust {
         "it was not written under access control; enable that, review the hook, and write it again with etcdctl apply"
     )]
     NoAccessControl,
-    #[error(
-        "its prefix is not tracked, so its author is unknown; review the hook, and write it with etcdctl apply"
-    )]
+    #[error("its author is unknown; review the hook, and write it with etcdctl apply")]
     Untracked,
     #[error(
         "nothing proves that an authenticated caller wrote it while access control was on; review the hook, and write it \

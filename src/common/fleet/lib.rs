@@ -16,6 +16,7 @@
 //! - `release`: the oldest release that is supported beside this one.
 //! - `migrate`: the failures and the records that earlier releases have stored.
 
+pub mod change_details;
 pub mod compiled_hook;
 pub mod contact;
 pub mod copies;

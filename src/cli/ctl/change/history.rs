@@ -15,6 +15,7 @@ use oxetcd_fleet::rollout::{AutomaticUndo, ChangeOutcome};
 use oxetcd_fleet::site_names::{name_key, name_keys, split_commit};
 use oxetcd_system::host::stderr;
 
+use super::record_details::{format_hosts, format_omissions};
 use super::site_history::{add_public_values, format_site_diff};
 use crate::frame::args;
 use crate::frame::mode::Mode;
@@ -38,7 +39,7 @@ const LIMIT_DEFAULT: usize = 100;
     name = "history",
     about = "Show who changed keys or administered the cluster, and when.",
     after_help = "Examples:\n  etcdctl history shop\n  etcdctl history /config/app\n  etcdctl history --show 14\n\n\
-                  Keys are recorded below tracked prefixes; apply tracks its own, and set with --wait or -m its key. Only root sees administration."
+                  It records each write of a permanent key that a state hook watches, that apply or set --wait has written, or that you name with --track. Only root sees administration."
 )]
 struct HistoryArgs {
     #[arg(
@@ -58,20 +59,20 @@ struct HistoryArgs {
         long,
         value_name = "PREFIX",
         group = "mode",
-        help = "Record the changes below this prefix from now on."
+        help = "Record the changes below this prefix from now on, even if no hook watches it."
     )]
     track: Option<String>,
     #[arg(
         long,
         value_name = "PREFIX",
         group = "mode",
-        help = "Stop recording this key or below this prefix, and drop its recorded values."
+        help = "Stop recording this key or below this prefix, even if a hook watches it, and erase its recorded values."
     )]
     untrack: Option<String>,
     #[arg(
         long,
         group = "mode",
-        help = "List the tracked prefixes and single keys."
+        help = "List the prefixes and keys whose changes are recorded."
     )]
     tracked: bool,
     #[arg(
@@ -183,8 +184,24 @@ fn list_tracked(session: &Session, page: &HistoryPage) -> Result<(), Exit> {
     for TrackedKey { api, key } in &page.tracked_keys {
         text += &format!("{} (single key)\n", to_safe(&api.label(key)));
     }
+    for watched in &page.watched {
+        let key = to_safe(&watched.api.label(&watched.key));
+        text += &format!("{key} (watched by a hook)\n");
+    }
+    for prefix in &page.excluded {
+        text += &format!(
+            "{} (not recorded, although a hook watches it)\n",
+            label(prefix)
+        );
+    }
 
     let mut json = json!({ "tracked": page.tracked });
+    if !page.watched.is_empty() {
+        json["watched"] = json!(page.watched);
+    }
+    if !page.excluded.is_empty() {
+        json["excluded"] = json!(page.excluded);
+    }
     if !page.tracked_keys.is_empty() {
         json["trackedKeys"] = json!(page.tracked_keys);
     }
@@ -264,7 +281,7 @@ fn list(
         .collect();
     let text = if rows.is_empty() {
         format!(
-            "no recorded change that {} may read; etcdctl history --tracked lists the prefixes that are recorded\n",
+            "no recorded change that {} may read\n",
             to_safe(&page.caller)
         )
     } else {
@@ -354,7 +371,7 @@ fn format_outcome(change: &HistoryEntry) -> String {
             ));
         }
     }
-    lines.into_iter().map(|line| line + "\n").collect()
+    String::from_iter(lines.into_iter().map(|line| line + "\n")) + &format_hosts(change)
 }
 
 async fn show(session: &Session, id: u64, args: &HistoryArgs) -> Result<(), Exit> {
@@ -415,9 +432,18 @@ async fn show(session: &Session, id: u64, args: &HistoryArgs) -> Result<(), Exit
         text +=
             &format!("{subject} are secret; to see them: etcdctl history --show {id} --secrets\n");
     }
-    if change.is_partial {
-        text += "not all keys and values are kept: they were too large, or their prefix was untracked\n";
+    if change.keys.iter().any(|diff| diff.is_restricted) {
+        text += "the values with ? are shown only to those who may write their keys\n";
     }
+    if change.is_partial {
+        text += "not all keys and values are kept: they were too large, or have been erased\n";
+    }
+
+    let label = match change.undoes {
+        Some(_) => "not restored",
+        None => "an undo cannot restore",
+    };
+    text += &format_omissions(label, &change.not_restored);
     session.output.print_result(&text, &json!(change))
 }
 

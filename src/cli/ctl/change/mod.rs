@@ -13,6 +13,7 @@ mod hook_changes;
 mod hook_keys;
 pub(crate) mod own_host;
 mod queue;
+mod record_details;
 mod revert;
 pub(super) mod review;
 pub(super) mod rollout;

@@ -3,15 +3,19 @@
 use std::collections::BTreeSet;
 
 use clap::{ArgMatches, Command, CommandFactory, Parser};
+use serde_json::json;
 
 use oxetcd_base::access::site_layout as layout;
 use oxetcd_base::api::Api;
-use oxetcd_fleet::history::{HistoryEntry, HistoryQuery, KeyDiff, UndoRequest};
+use oxetcd_base::util::plural::counted;
+use oxetcd_fleet::change_details::Omissions;
+use oxetcd_fleet::history::{AppliedChange, HistoryEntry, HistoryQuery, KeyDiff, UndoRequest};
 use oxetcd_fleet::masking::Secrets;
 use oxetcd_site::keys_file::list_parents;
 
 use super::ChangeFlags;
 use super::awaited::{Awaited, WaitSubject, list_changed_keys};
+use super::record_details::format_omissions;
 use super::site_undo::refuse_retirement;
 use crate::frame::args;
 use crate::frame::session::{self, Session};
@@ -24,13 +28,14 @@ use crate::wait::deadline::WaitDeadline;
 use crate::wait::events::AwaitedEvents;
 use crate::wait::follow::AwaitedHooks;
 use crate::wait::steps::show_output_option;
+use crate::wait::suspects::read_change;
 use crate::{Exit, GlobalOptions};
 
 /// The maximum number of keys that `undo --wait` lists individually when it looks up the affected
 /// hooks.
 ///
-/// A larger change is looked up by the keys' parent prefixes instead. Only prefixes whose history
-/// is recorded qualify. If there are none, all keys are listed anyway.
+/// A larger change is looked up by the recorded prefixes and keys that include its keys. If there
+/// are none, all keys are listed anyway.
 const AWAITED_KEYS_MAX: usize = 16;
 
 #[derive(Parser)]
@@ -38,7 +43,7 @@ const AWAITED_KEYS_MAX: usize = 16;
     name = "undo",
     about = "Take back a change of services or keys, as a new change.",
     after_help = "Example: etcdctl undo 14 --wait\n\n\
-                  It refuses if one of its services or keys has changed since. Revert the site or the keys file too, or the next apply repeats the change."
+                  It refuses if one of its services or keys has changed since, and names the keys that it cannot restore. Revert the site or the keys file too, or the next apply repeats the change."
 )]
 struct UndoFlags {
     #[arg(
@@ -50,7 +55,7 @@ struct UndoFlags {
     change: ChangeFlags,
     #[arg(
         long,
-        help = "Undo also if that removes all keys of a prefix, or a service of a site from all its hosts."
+        help = "Undo also if that removes all keys of a prefix, or a service of a site from all its hosts, or if the history lacks some values."
     )]
     force: bool,
 }
@@ -84,7 +89,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         let mut bystanders = None;
         if change.wait {
             // Skip looking up the affected hooks if the history lacks some of the change's keys or
-            // values (`is_partial`). The server will refuse that undo anyway, and say why.
+            // values (`is_partial`). Without `force`, the server will refuse that undo, and say why.
             if let Some(site) = &site {
                 awaited = Some(Awaited {
                     state_hooks: Some(AwaitedHooks::find_in_site(session, site).await?),
@@ -93,7 +98,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
                 });
                 bystanders = Some(Box::pin(find_bystanders(session, site, &entry)).await);
             } else if let Some(api) = entry.api
-                && !entry.is_partial
+                && (force || !entry.is_partial)
             {
                 awaited = Some(find_hooks_of(session, api, &entry.keys).await?);
             }
@@ -109,6 +114,12 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
 
         let undone = session.client.undo_change(&request).await?;
         report.add_change("change", &undone, Some(id))?;
+
+        let omissions = read_omissions(session, &undone, &entry).await;
+        if !omissions.is_empty() {
+            let text = format_omissions("not restored", &omissions);
+            report.add("notRestored", &text, json!(omissions))?;
+        }
 
         let Some(awaited) = &awaited else {
             return Ok(());
@@ -134,6 +145,10 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         let events = awaited.follow_events(discreet, undone.index, deadline.clone());
         let (waited, events) = tokio::join!(following, events);
         let waited = awaited.conclude(discreet, waited, events, &mut report);
+        if !omissions.is_empty() {
+            let keys = counted(omissions.count(), "key was", "keys were");
+            report.extend_verdict(&format!("{keys} not restored."));
+        }
 
         let (Some(bystanders), Some(hooks)) = (bystanders, &awaited.state_hooks) else {
             return waited;
@@ -154,6 +169,20 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         Some(site) => outcome.map_err(|exit| name_keys_in_error(&site, exit)),
         None => outcome,
     })
+}
+
+/// Returns what the change `undo` has not restored of `undone`.
+async fn read_omissions(
+    session: &Session,
+    undo: &AppliedChange,
+    undone: &HistoryEntry,
+) -> Omissions {
+    // The keys are restored already, so do not fail. The undone change has most of the answer.
+    let recorded = match undo.id {
+        Some(id) => read_change(session, id).await,
+        None => None,
+    };
+    recorded.map_or_else(|| undone.not_restored.clone(), |undo| undo.not_restored)
 }
 
 async fn read_secrets(session: &Session, site: &str) -> Result<Secrets, Exit> {
@@ -188,14 +217,25 @@ async fn find_hooks_of(session: &Session, api: Api, keys: &[KeyDiff]) -> Result<
             limit: Some(0),
             ..HistoryQuery::default()
         };
-        let mut tracked = session.client.fetch_history(&query).await?.tracked;
+        let page = session.client.fetch_history(&query).await?;
+        let prefixes = page.tracked.into_iter().map(|root| (root.api, root.prefix));
+        let single_keys = page
+            .tracked_keys
+            .into_iter()
+            .map(|root| (root.api, root.key));
+        let watched = page.watched.into_iter().map(|root| (root.api, root.key));
 
-        let parents: BTreeSet<&str> = paths.iter().flat_map(|key| list_parents(key)).collect();
-        tracked.retain(|entry| {
-            entry.api == api && parents.contains(entry.prefix.trim_end_matches('/'))
-        });
-        if !tracked.is_empty() {
-            paths = tracked.into_iter().map(|entry| entry.prefix).collect();
+        let mut enclosing: BTreeSet<&str> =
+            paths.iter().flat_map(|key| list_parents(key)).collect();
+        enclosing.extend(paths.iter().map(String::as_str));
+        let roots: BTreeSet<String> = (prefixes.chain(single_keys).chain(watched))
+            .filter(|(keyspace, root)| {
+                *keyspace == api && enclosing.contains(root.trim_end_matches('/'))
+            })
+            .map(|(_, root)| root)
+            .collect();
+        if !roots.is_empty() {
+            paths = Vec::from_iter(roots);
         }
     }
 

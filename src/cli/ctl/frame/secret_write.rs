@@ -18,7 +18,7 @@ pub(crate) async fn mark_secret(session: &Session, api: Api, key: &str) -> Resul
     {
         let message = format!(
             "nothing was changed, because {key} cannot be marked as secret ({error}), and etcdctl history --show would \
-             print its value; keep the secret outside the tracked prefixes, or in a keys file with `secret: true`"
+             print its value; keep the secret in a keys file with `secret: true`"
         );
         return Err(Exit::refused(to_safe_line(message.as_bytes())));
     }
@@ -34,6 +34,7 @@ async fn is_shown(session: &Session, api: Api, key: &str) -> bool {
 
     let is_above = |prefix: &str| key.starts_with(&format!("{}/", prefix.trim_end_matches('/')));
     let is_tracked = page.tracked.iter().any(|tracked| is_above(&tracked.prefix))
-        || page.tracked_keys.iter().any(|tracked| tracked.key == key);
+        || page.tracked_keys.iter().any(|tracked| tracked.key == key)
+        || !page.watched.is_empty() && page.excluded.is_empty();
     is_tracked && page.is_secret != Some(true)
 }

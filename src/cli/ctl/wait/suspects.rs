@@ -31,7 +31,7 @@ pub(crate) fn name_suspects(suspects: &[Suspect]) -> Option<String> {
 
     let names = suspects.iter().map(|suspect| match suspect {
         Suspect::Change { id } => format!("change {id}"),
-        Suspect::UntrackedKey { key } => format!("an untracked key at or below {key}"),
+        Suspect::UntrackedKey { key } => format!("an unrecorded write at or below {key}"),
         Suspect::HookFile { host } => format!("the hook file or a template on {host}"),
     });
     let line = format!("{title}: {}", Vec::from_iter(names).join(", "));
@@ -76,7 +76,7 @@ pub(super) async fn describe_origin(
         .any(|host| host.name == halt.host && host.applied_index >= Some(change.index));
     if has_passed_with_change {
         return vec![format!(
-            "{} had applied all recorded changes, so an untracked key below {} or the hook file has changed",
+            "{} had applied all recorded changes, so the cause is an unrecorded write below {} or an edit of the hook file",
             halt.host,
             rollout.keys.join(" or ")
         )];
@@ -112,7 +112,7 @@ pub(super) async fn find_change(
 
 /// Reads the change `id` from the history, without the keys' values. Returns `None` if the caller
 /// may not read the change, or the request fails.
-pub(super) async fn read_change(session: &Session, id: u64) -> Option<HistoryEntry> {
+pub(crate) async fn read_change(session: &Session, id: u64) -> Option<HistoryEntry> {
     let query = HistoryQuery {
         id: Some(id),
         ..HistoryQuery::default()

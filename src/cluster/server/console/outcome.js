@@ -55,7 +55,7 @@ export const describeSuspects = (suspects) => suspects.map(describeSuspect).join
 /** @param {Suspect} suspect */
 function describeSuspect({ kind, id, key, host }) {
   if (kind === 'change') return `change ${id}`;
-  if (kind === 'untracked-key') return `an untracked key in ${key}`;
+  if (kind === 'untracked-key') return `an unrecorded write in ${key}`;
   if (kind === 'hook-file') return `the hook file on ${host}`;
   return kind;
 }

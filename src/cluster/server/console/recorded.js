@@ -31,7 +31,7 @@ import { showDifference } from './value.js';
  * @property {KeyDiff[]} keys
  * @property {boolean} hasValues
  * @property {boolean} isPartial
- * @typedef {{changes: RecordedChange[], more: boolean, tracked: {api: string, prefix: string}[], trackedKeys?: {api: string, key: string}[]}} HistoryPage
+ * @typedef {{changes: RecordedChange[], more: boolean, tracked: {api: string, prefix: string}[], trackedKeys?: {api: string, key: string}[], watched?: object[], excluded?: object[]}} HistoryPage
  */
 
 /** The number of changes that are read at once. */
@@ -238,7 +238,7 @@ export class RecordedChanges {
   }
 
   /** @param {HistoryPage} page */
-  #draw({ changes, more, tracked, trackedKeys = [] }) {
+  #draw({ changes, more, tracked, trackedKeys = [], watched = [], excluded = [] }) {
     const [list, known] = [this.#part('list'), this.#rows];
     this.#rows = new Map();
     for (const change of changes) {
@@ -254,10 +254,11 @@ export class RecordedChanges {
     [...this.#rows.values()].forEach((row, index) => row === list.children[index] || list.insertBefore(row, list.children[index] ?? null));
     this.#part('older').hidden = !more;
     const isTracked = tracked.some(({ api, prefix }) => api === this.#api && this.#key.startsWith(`${fromText(prefix)}/`))
-      || trackedKeys.some(({ api, key }) => api === this.#api && this.#key === fromText(key));
+      || trackedKeys.some(({ api, key }) => api === this.#api && this.#key === fromText(key))
+      || (watched.length > 0 && excluded.length === 0);
     if (this.#rows.size > 0 || more) this.#note(null);
     else if (isTracked) this.#note('No change of this key is recorded.');
-    else this.#note('None. Time and caller are recorded below the prefixes of "etcdctl apply" and "etcdctl history --track".');
+    else this.#note('None. Time and caller are recorded for the keys that state hooks watch, and below the prefixes of "etcdctl apply" and "etcdctl history --track".');
   }
 
   /** @param {string | null} text */

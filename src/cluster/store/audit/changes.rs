@@ -17,6 +17,7 @@ use super::codec::decode_record;
 use super::keys::to_path;
 use super::log::RETAINED;
 use super::record::{AuditRecord, RecordClass, has_values};
+use super::unrecorded::Compared;
 use crate::encoding::hash;
 use crate::migrate::Rule;
 use crate::{Event, Interest, Path, SCAN_MAX, Store};
@@ -42,15 +43,15 @@ impl ChangeHistory for Store {
     }
 
     fn has_untracked_change(&self, scope: &KeyScope, after: u64) -> bool {
-        let tracked = self.audit.tracked(scope.api);
+        let recorded = self.audit.recorded(scope.api);
         let is_untracked = |key: &[u8]| {
-            !tracked.contains(key) && scope.watches(scope.api, &String::from_utf8_lossy(key))
+            !recorded.contains(key) && scope.watches(scope.api, &String::from_utf8_lossy(key))
         };
 
         let mut roots = scope
             .keys
             .iter()
-            .filter(|key| tracked.prefixes().find(key.as_bytes()).is_none());
+            .filter(|key| recorded.tracked.prefixes().find(key.as_bytes()).is_none());
         roots.any(|root| match scope.api {
             Api::V2 => to_path(root.as_bytes()).is_some_and(|root| {
                 self.has_written_node(&root, after, &is_untracked)
@@ -65,7 +66,12 @@ impl ChangeHistory for Store {
     }
 
     fn list_unrecorded_keys(&self, scope: &KeyScope, after: u64, until: u64) -> Vec<String> {
-        self.search_unrecorded(scope, after, until)
+        self.search_unrecorded(scope, after, until, Compared::AllValues)
+    }
+
+    fn has_unrecorded_permanent_change(&self, scope: &KeyScope, after: u64, until: u64) -> bool {
+        let keys = self.search_unrecorded(scope, after, until, Compared::PermanentValues);
+        !keys.is_empty()
     }
 
     fn may_have_dropped_removal(&self, scope: &KeyScope, after: u64) -> bool {
@@ -111,16 +117,6 @@ impl Store {
             .filter(|record| record.api == scope.api)
             .take_while(|record| record.index > after)
             .any(|record| record.is_whole() && record.keys.iter().any(is_watched))
-    }
-
-    /// Returns the index just before the whole change that has ended at `index`, if there is such a change.
-    pub fn find_whole_start(&self, api: Api, index: u64) -> Option<u64> {
-        self.list_key_records(0)
-            .filter(|record| record.api == api)
-            .take_while(|record| record.index >= index)
-            .filter(|record| record.index == index && record.is_whole())
-            .filter_map(|record| record.since)
-            .min()
     }
 
     /// Returns whether the history lacks the values to undo change `id`, or that change is itself an
@@ -174,6 +170,7 @@ impl Store {
     /// Plans the undo of change `id`. Returns the undo's audit record, and the principal whose permissions the undo uses.
     fn plan_automatic_undo(&self, id: u64) -> Result<(AuditRecord, Principal), ChangeRefusal> {
         let undone = self.audit.find(id).ok_or(ChangeRefusal::Outdated)?;
+        let is_partial = undone.is_partial();
         let author = undone.undo_as.ok_or(ChangeRefusal::UndoDenied(id))?;
         let request = UndoRequest {
             id,
@@ -184,6 +181,10 @@ impl Store {
         };
 
         let record = self.plan_undo(&author, &request)?;
+        // Only a person can decide to restore a part of a change.
+        if is_partial {
+            return Err(ChangeRefusal::Outdated);
+        }
         self.check_space_for(&record)?;
         let record = AuditRecord {
             author: undone.author,
@@ -252,9 +253,12 @@ pub(super) fn to_change(record: &AuditRecord) -> KeyChange {
     };
     let digest = |value: &Option<ByteString>| value.as_ref().map(|value| hash::bytes(value));
 
+    // The keys of a directory with a TTL are facts, so their expiry is no release and no suspect.
+    let is_expiry = record.action == AuditRecord::EXPIRY;
+    let diffs = if is_expiry { &[] } else { &record.keys[..] };
+
     // Skip a key that kept its value and only gained or lost a TTL. Hooks do not see such a change.
-    let keys = record
-        .keys
+    let keys = diffs
         .iter()
         .filter(|diff| diff.before != diff.after || diff.is_rewrite() || !has_values(diff))
         .map(|diff| {
@@ -279,5 +283,6 @@ pub(super) fn to_change(record: &AuditRecord) -> KeyChange {
         undoes: record.undoes,
         first: record.first.clone(),
         keys: keys.collect(),
+        keys_digest: Some(record.digest_keys()),
     }
 }

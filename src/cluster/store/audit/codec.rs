@@ -1,16 +1,15 @@
 //! The binary encodings of audit records, of their authors, and of commands such as apply and undo.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 
 use oxetcd_base::access::{Author, Principal};
 use oxetcd_base::api::Api;
+use oxetcd_fleet::change_details::{EventEnd, EventStatus, Omission, OmissionCause, WatchedKey};
 use oxetcd_fleet::history::{
     ApplyRequest, ByteString, KeyDiff, SecretKey, TrackedPrefix, UndoRequest, WantedKeys,
 };
 
-use super::command::{CommandPart, KeyEdit, Splice};
+use super::command::{CommandPart, KeyEdit, Splice, WatchUpdate};
 use super::record::{AuditRecord, RecordClass, weigh};
 use super::{HistoryCommand, HistoryOperation, LoggedCommand};
 use crate::codec::field_codec::{option, put_option};
@@ -24,6 +23,7 @@ pub(super) const HEAD: u8 = 5;
 pub(super) const RECORD: u8 = 6;
 pub(super) const PROOF: u8 = 7;
 pub(super) const UPLOAD: u8 = 8;
+pub(super) const WATCHED: u8 = 9;
 
 /// The type tags of the encodings of the `apply` command. Each encoding adds fields to the previous one. The second and
 /// third need cluster version 6, and the last two need version 7.
@@ -39,6 +39,10 @@ const MARK_SECRET: u8 = 20;
 /// The type tags of an apply that is reduced to its edits, and of a part of a command. They need cluster version 8.
 const EDITS: u8 = 21;
 const PART: u8 = 22;
+
+/// The type tags of an update of the watched keys, and of the results of event hooks. They need cluster version 11.
+const WATCH: u8 = 23;
+const EVENTS: u8 = 24;
 
 /// Prepends an author to the body of a command, unless the body already has one.
 pub fn encode_authored(author: &Author, body: &[u8]) -> Bytes {
@@ -118,6 +122,32 @@ pub(super) fn encode_part(caller: &Principal, part: &CommandPart) -> Bytes {
     body.into()
 }
 
+/// Encodes an update of the watched keys, as the body of a Raft log entry. It needs no token,
+/// because a repetition changes nothing.
+pub(super) fn encode_watch(update: &WatchUpdate) -> Bytes {
+    let mut body = begin_body([0, 0], &Principal::Root);
+    let out = &mut body;
+    out.push(WATCH);
+
+    for keys in [&update.removed, &update.added] {
+        put_length(out, keys.len());
+        for watched in keys {
+            out.extend([watched.api as u8, watched.recursive.into()]);
+            put_bytes(out, watched.key.as_bytes());
+        }
+    }
+    body.into()
+}
+
+/// Encodes the results of event hooks for the change `id`, as the body of a Raft log entry.
+pub(super) fn encode_events(id: u64, statuses: &[EventStatus]) -> Bytes {
+    let mut body = begin_body([0, 0], &Principal::Root);
+    body.push(EVENTS);
+    put_number(&mut body, id);
+    put_event_statuses(&mut body, statuses);
+    body.into()
+}
+
 fn begin_body(token: [u64; 2], caller: &Principal) -> Vec<u8> {
     let mut body = vec![kind::HISTORY];
     put_token(&mut body, token);
@@ -185,6 +215,14 @@ pub(crate) fn decode_history_entry(mut body: Reader<'_>) -> Result<LoggedCommand
             is_last: reader.flag()?,
             bytes: reader.value()?,
         }),
+        WATCH => LoggedCommand::Watch(WatchUpdate {
+            removed: read_list(reader, read_watched)?,
+            added: read_list(reader, read_watched)?,
+        }),
+        EVENTS => LoggedCommand::Events {
+            id: reader.number()?,
+            statuses: read_list(reader, read_event_status)?,
+        },
         order => LoggedCommand::Whole(HistoryCommand {
             token,
             caller,
@@ -263,7 +301,7 @@ fn read_edit(reader: &mut Reader<'_>) -> Result<KeyEdit, Malformed> {
 }
 
 pub(super) fn encode_record(record: &AuditRecord) -> Bytes {
-    let mut encoded = Vec::with_capacity(64 + record.keys.iter().map(weigh).sum::<usize>());
+    let mut encoded = Vec::with_capacity(128 + record.keys.iter().map(weigh).sum::<usize>());
     let out = &mut encoded;
     out.extend([RECORD, record.class as u8]);
     put_number(out, record.id);
@@ -298,7 +336,11 @@ pub(super) fn encode_record(record: &AuditRecord) -> Bytes {
         }
 
         // Each optional field needs all those before it.
-        let has_host_field = record.first.is_some() || record.created_directory.is_some();
+        let has_details = record.keys.iter().any(|diff| diff.is_restricted)
+            || !record.omissions.is_empty()
+            || !record.events.is_empty();
+        let has_directory_field = record.created_directory.is_some() || has_details;
+        let has_host_field = record.first.is_some() || has_directory_field;
         if !record.proven_before.is_empty() || has_host_field {
             for diff in &record.keys {
                 out.push(record.proven_before.contains(&diff.key).into());
@@ -307,11 +349,78 @@ pub(super) fn encode_record(record: &AuditRecord) -> Bytes {
         if has_host_field {
             put_bytes(out, record.first.as_deref().unwrap_or_default().as_bytes());
         }
-        if let Some(directory) = &record.created_directory {
+        if has_directory_field {
+            let directory = record.created_directory.as_deref().unwrap_or_default();
             put_bytes(out, directory.as_bytes());
+        }
+        if has_details {
+            put_details(out, record);
         }
     }
     encoded.into_boxed_slice().into()
+}
+
+/// Appends the fields of a record that cluster version 11 adds.
+fn put_details(out: &mut Vec<u8>, record: &AuditRecord) {
+    out.extend(record.keys.iter().map(|diff| u8::from(diff.is_restricted)));
+
+    put_length(out, record.omissions.keys.len());
+    for omission in &record.omissions.keys {
+        put_bytes(out, &omission.key);
+        out.push(omission.cause as u8);
+    }
+    put_length(out, record.omissions.more);
+
+    put_event_statuses(out, &record.events);
+}
+
+fn read_details(reader: &mut Reader<'_>, record: &mut AuditRecord) -> Result<(), Malformed> {
+    for diff in &mut record.keys {
+        diff.is_restricted = reader.flag()?;
+    }
+
+    record.omissions.keys = read_list(reader, |reader| {
+        Ok(Omission {
+            key: ByteString(reader.value()?),
+            cause: read_variant(reader, &OmissionCause::ALL)?,
+        })
+    })?;
+    record.omissions.more = reader.length()?;
+
+    record.events = read_list(reader, read_event_status)?;
+    Ok(())
+}
+
+fn put_event_statuses(out: &mut Vec<u8>, statuses: &[EventStatus]) {
+    put_length(out, statuses.len());
+    for status in statuses {
+        put_bytes(out, status.host.as_bytes());
+        put_bytes(out, status.hook.as_bytes());
+        out.push(status.result as u8);
+        put_bytes(out, status.failure.as_bytes());
+    }
+}
+
+fn read_event_status(reader: &mut Reader<'_>) -> Result<EventStatus, Malformed> {
+    Ok(EventStatus {
+        host: read_text(reader)?,
+        hook: read_text(reader)?,
+        result: read_variant(reader, &EventEnd::ALL)?,
+        failure: read_text(reader)?,
+    })
+}
+
+fn read_watched(reader: &mut Reader<'_>) -> Result<WatchedKey, Malformed> {
+    Ok(WatchedKey {
+        api: read_api(reader)?,
+        recursive: reader.flag()?,
+        key: read_text(reader)?,
+    })
+}
+
+fn read_variant<T: Copy>(reader: &mut Reader<'_>, variants: &[T]) -> Result<T, Malformed> {
+    let variant = variants.get(usize::from(reader.byte()?)).copied();
+    variant.ok_or(Malformed("an unknown detail of a change"))
 }
 
 /// Decodes a record. Its keys and values are slices of `encoded`, not copies.
@@ -341,14 +450,10 @@ pub(super) fn decode_record(encoded: &Bytes) -> Result<AuditRecord, Malformed> {
                 after: option(reader)?.map(ByteString),
                 was_temporary: reader.flag()?,
                 is_temporary: reader.flag()?,
-                other_file: None,
+                ..KeyDiff::default()
             })
         })?,
-        since: None,
-        undo_as: None,
-        proven_before: BTreeSet::new(),
-        first: None,
-        created_directory: None,
+        ..AuditRecord::default()
     };
 
     if reader.left() > 0 {
@@ -366,7 +471,10 @@ pub(super) fn decode_record(encoded: &Bytes) -> Result<AuditRecord, Malformed> {
         record.first = Some(read_text(reader)?).filter(|host| !host.is_empty());
     }
     if reader.left() > 0 {
-        record.created_directory = Some(read_text(reader)?);
+        record.created_directory = Some(read_text(reader)?).filter(|path| !path.is_empty());
+    }
+    if reader.left() > 0 {
+        read_details(reader, &mut record)?;
     }
     whole.end()?;
     Ok(record)

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use oxetcd_base::access::Principal;
+use oxetcd_fleet::change_details::{EventStatus, WatchedKey};
 use oxetcd_fleet::history::{ApplyRequest, ByteString, SecretKey, TrackedPrefix, UndoRequest};
 
 /// A Raft log command for `etcdctl apply`, for undoing a change, or for choosing which prefixes the
@@ -43,6 +44,20 @@ pub enum LoggedCommand {
     },
     /// A piece of one of the other forms. Needs cluster version 8.
     Part(CommandPart),
+    /// The leader's update of the watched keys. Needs cluster version 11.
+    Watch(WatchUpdate),
+    /// The results of event hooks, which a member adds to the change `id`. Needs cluster version 11.
+    Events {
+        id: u64,
+        statuses: Vec<EventStatus>,
+    },
+}
+
+/// A change of the set of keys that state hooks watch. The removals come first.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct WatchUpdate {
+    pub removed: Vec<WatchedKey>,
+    pub added: Vec<WatchedKey>,
 }
 
 /// The difference of one key from its stored version.

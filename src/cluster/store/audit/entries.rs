@@ -46,6 +46,8 @@ impl Store {
     ) {
         match logged {
             LoggedCommand::Whole(command) => self.apply_order(command, author, id, events),
+            LoggedCommand::Watch(update) => self.update_watched_keys(update),
+            LoggedCommand::Events { id, statuses } => self.add_event_statuses(*id, statuses),
             LoggedCommand::Edits { .. } | LoggedCommand::Part(_)
                 if !self.accepts(Feature::LargeApplies) => {}
 

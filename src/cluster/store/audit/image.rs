@@ -8,19 +8,22 @@ use oxetcd_base::api::Api;
 use oxetcd_fleet::history::AppliedChange;
 
 use super::codec::{
-    HEAD, PROOF, RECORD, UPLOAD, decode_record, put_token, read_api, read_id, read_text, read_token,
+    HEAD, PROOF, RECORD, UPLOAD, WATCHED, decode_record, put_token, read_api, read_id, read_text,
+    read_token,
 };
 use super::log::{AuditLog, PrefixOwner};
 use super::proofs::Proofs;
-use super::record::AuditRecord;
 use super::removals::DroppedRemovals;
 use crate::encoding::binary::{Malformed, Reader, put_bytes, put_length, put_number};
 use crate::encoding::hash;
 
 impl AuditLog {
     pub(crate) fn hash(&self) -> Option<u64> {
-        let parts = self.hash_records().into_iter().chain(self.uploads.hash());
-        parts.reduce(|records, uploads| hash::numbers([records, uploads]))
+        let watched = self.encode_watched().map(|encoded| hash::bytes(&encoded));
+        let parts = [self.hash_records(), self.uploads.hash(), watched].into_iter();
+        parts
+            .flatten()
+            .reduce(|earlier, part| hash::numbers([earlier, part]))
     }
 
     fn hash_records(&self) -> Option<u64> {
@@ -47,6 +50,7 @@ impl AuditLog {
     /// 3. The keys whose values were written by an authenticated caller (`proofs`), first for v2
     ///    and then for v3.
     /// 4. The parts of unfinished commands.
+    /// 5. The watched keys, if there are any.
     pub(crate) fn to_image(&self) -> Vec<Bytes> {
         let head = self.is_used().then(|| encode_head(self));
         let records = self.list_after(0).into_iter();
@@ -55,6 +59,7 @@ impl AuditLog {
             .chain(self.encode_proofs(Api::V2))
             .chain(self.encode_proofs(Api::V3))
             .chain(self.uploads.to_image())
+            .chain(self.encode_watched())
             .collect()
     }
 
@@ -62,7 +67,7 @@ impl AuditLog {
     ///
     /// Valid only for the last part of a snapshot, after the v2 events.
     pub(crate) fn has_image_record(record: &[u8]) -> bool {
-        matches!(record, [HEAD | RECORD | PROOF | UPLOAD, ..])
+        matches!(record, [HEAD | RECORD | PROOF | UPLOAD | WATCHED, ..])
     }
 
     /// Reads and validates one snapshot record written by [`AuditLog::to_image`]. `should_store` is
@@ -82,15 +87,19 @@ impl AuditLog {
         if let [UPLOAD, fields @ ..] = bytes {
             return self.uploads.read_image_record(Reader::new(fields));
         }
+        if let [WATCHED, fields @ ..] = bytes {
+            return self.read_watched(Reader::new(fields));
+        }
 
         let encoded = Bytes::copy_from_slice(bytes);
-        let AuditRecord { class, id, .. } = decode_record(&encoded)?;
+        let record = decode_record(&encoded)?;
+        let id = record.id;
         if !(1..=self.last_id).contains(&id) || !self.list_after(id - 1).is_empty() {
             return Err(Malformed("the recorded changes are out of order"));
         }
 
         if should_store {
-            self.push(class, id, encoded);
+            self.insert(&record, encoded);
         }
         Ok(())
     }

@@ -77,7 +77,7 @@ pub(super) fn compare(
         is_temporary: after.as_ref().is_some_and(|version| version.is_temporary),
         before: before.map(|version| version.value),
         after: after.map(|version| version.value),
-        other_file: None,
+        ..KeyDiff::default()
     })
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use imbl::Vector;
+use imbl::{OrdSet, Vector};
 
 use oxetcd_base::access::Author;
 use oxetcd_base::api::Api;
@@ -17,6 +17,7 @@ use super::record::{AuditRecord, LARGE_RECORD_BYTES_MAX, RECORD_BYTES_MAX, Recor
 use super::removals::DroppedRemovals;
 use super::tracked::Tracked;
 use super::uploads::Uploads;
+use super::watched::Watched;
 use crate::encoding::hash;
 use crate::migrate::{Feature, Rule};
 use crate::{CommandId, Store};
@@ -86,6 +87,10 @@ pub(crate) struct AuditLog {
     /// The ID of the newest change that was ever retained, or 0. All changes of keys in the window
     /// have higher IDs.
     pub(super) last_retained: u64,
+    /// The digest of the keys and the ID of each change of keys in `queues`, from which it is derived.
+    pub(super) changes_by_keys: OrdSet<(u64, u64)>,
+    /// The keys that state hooks watch, indexed by [`Api`]. Empty below cluster version 11.
+    pub(super) watched: Arc<[Watched; 2]>,
     /// The removals in the dropped changes, indexed by [`Api`]. Empty below cluster version 10.
     pub(super) dropped_removals: Arc<[DroppedRemovals; 2]>,
     /// The keys whose values were written by an authenticated caller. There is one set per
@@ -110,6 +115,11 @@ impl RecordQueue {
                 self.subtract(&encoded);
             }
         }
+    }
+
+    fn add(&mut self, encoded: &[u8]) {
+        self.bytes += encoded.len();
+        self.hash = self.hash.wrapping_add(hash::bytes(encoded));
     }
 
     fn subtract(&mut self, encoded: &[u8]) {
@@ -144,6 +154,30 @@ impl AuditLog {
         self.last_id > 0
     }
 
+    /// Adds a new record, together with its encoding.
+    pub(super) fn insert(&mut self, record: &AuditRecord, encoded: Bytes) {
+        if record.class == RecordClass::Keys {
+            self.changes_by_keys
+                .insert((record.digest_keys(), record.id));
+        }
+        self.push(record.class, record.id, encoded);
+    }
+
+    /// Replaces the stored record that has the ID of `record`. Its keys must have the same names.
+    pub(super) fn replace(&mut self, record: &AuditRecord) {
+        for queue in Arc::make_mut(&mut self.queues) {
+            let found = queue
+                .records
+                .binary_search_by_key(&record.id, |(id, _)| *id);
+            if let Ok(position) = found {
+                let encoded = codec::encode_record(record);
+                queue.add(&encoded);
+                let (_, old) = queue.records.set(position, (record.id, encoded));
+                queue.subtract(&old);
+            }
+        }
+    }
+
     /// Appends an encoded record to the window of `class`, or to the retained changes if its ID
     /// belongs there.
     pub(super) fn push(&mut self, class: RecordClass, id: u64, encoded: Bytes) {
@@ -154,8 +188,7 @@ impl AuditLog {
         };
 
         let queue = &mut Arc::make_mut(&mut self.queues)[position];
-        queue.bytes += encoded.len();
-        queue.hash = queue.hash.wrapping_add(hash::bytes(&encoded));
+        queue.add(&encoded);
         queue.records.push_back((id, encoded));
     }
 
@@ -183,6 +216,7 @@ impl AuditLog {
         known.tracked.remove_within(prefix);
         known.secret.remove_within(prefix);
         known.remove_owners(prefix);
+        self.watched_mut(api).exclude(prefix);
 
         let class = RecordClass::Keys;
         let queues = Arc::make_mut(&mut self.queues);
@@ -284,7 +318,7 @@ impl Store {
         }
 
         let encoded = codec::encode_record(&record);
-        self.audit.push(record.class, record.id, encoded);
+        self.audit.insert(&record, encoded);
         self.evict_records(record.class);
         record.id
     }

@@ -3,15 +3,18 @@
 //! so changing a rule or a limit here needs a new cluster version.
 //!
 //! - `record`, `log`: the audit records, and their storage.
-//! - `retention`: evicting old records, except those that rollouts need.
+//! - `retention`: evicting old records, except those that rollouts or an undo may need.
 //! - `removals`: where the evicted records removed keys.
 //! - `prefixes`: sets of key prefixes.
-//! - `tracked`: the prefixes and the single keys whose changes are recorded.
+//! - `tracked`: the prefixes and the single keys whose changes a user has asked to record.
+//! - `watched`: the keys whose changes are recorded because state hooks watch them.
 //! - `keys`: a common interface to both keyspaces.
+//! - `reach`: deciding whether an ordinary write may change a recorded key.
 //! - `writes`, `administration`: recording ordinary writes and administrative actions.
+//! - `event_statuses`: adding the results of event hooks to a record.
 //! - `command`: the apply and undo commands.
 //! - `entries`, `edits`, `uploads`: logging only what an apply changes, in entries of bounded size.
-//! - `plan`: computing and checking a command's diff.
+//! - `plan`, `undo`: computing and checking the diff of an apply, and of an undo.
 //! - `single_key`: the rules for an apply of one key without a prefix.
 //! - `order`: executing a command.
 //! - `preview`: the diff as users see it.
@@ -29,6 +32,7 @@ pub(super) mod codec;
 mod command;
 mod edits;
 mod entries;
+mod event_statuses;
 mod hook_keys;
 mod image;
 mod keys;
@@ -39,6 +43,7 @@ mod prefixes;
 mod preview;
 mod proofs;
 mod query;
+mod reach;
 mod record;
 mod removals;
 mod retention;
@@ -49,10 +54,13 @@ mod sites;
 #[cfg(test)]
 mod tests;
 mod tracked;
+mod undo;
 mod unrecorded;
 mod uploads;
+mod watched;
 mod writes;
 
-pub use command::{HistoryCommand, HistoryOperation, LoggedCommand};
+pub use command::{HistoryCommand, HistoryOperation, LoggedCommand, WatchUpdate};
+pub use event_statuses::WholeChange;
 pub(super) use log::AuditLog;
 pub use query::LoggedChange;

@@ -8,7 +8,7 @@ use oxetcd_base::access::{Author, Principal};
 use oxetcd_base::api::Api;
 use oxetcd_fleet::history::{
     AppliedChange, ApplyRequest, ByteString, ChangeRefusal, FILE_BYTES_MAX, KeyDiff,
-    MESSAGE_BYTES_MAX, SecretKey, TrackedPrefix,
+    MESSAGE_BYTES_MAX, SecretKey, TrackedPrefix, WantedKeys,
 };
 
 use super::administration::AdminAction;
@@ -17,7 +17,7 @@ use super::keys::to_path;
 use super::log::{PREFIXES_MAX, PrefixOwner};
 use super::plan::{check_prefix, refuse};
 use super::prefixes::{is_at_or_below, to_shown};
-use super::record::AuditRecord;
+use super::record::{AuditRecord, has_values};
 use crate::migrate::Feature;
 use crate::mvcc::{self, Op, Operation};
 use crate::{Alarm, Command, CommandId, Content, Event, Path, Store};
@@ -95,14 +95,12 @@ impl Store {
                     }
                 }
 
-                let mut added = record.prefixes.clone();
-                added.retain(|prefix| known.tracked.insert_prefix(prefix));
-                if let Some(key) = request.wanted.single_key()
-                    && known.tracked.insert_key(key)
-                {
-                    added.push(key.to_owned());
-                }
-                if !added.is_empty() {
+                let added = self.track_applied_keys(&request.wanted);
+                // An audit log without any record is left out of snapshots.
+                let needs_record = !self.audit.is_used() && record.keys.is_empty();
+                let watched = &self.audit.watched[api as usize];
+                let is_news = added.iter().any(|root| !watched.contains(root.as_bytes()));
+                if is_news || needs_record && !added.is_empty() {
                     let action = describe("track", &added.join(", ")).into_routine();
                     self.record_action(action, author, id);
                 }
@@ -117,7 +115,8 @@ impl Store {
                 }
             }
             HistoryOperation::Track(TrackedPrefix { prefix, .. }) => {
-                if self.audit.prefixes_mut(api).tracked.insert_prefix(prefix) {
+                let was_excluded = self.audit.watched_mut(api).include(prefix);
+                if self.audit.prefixes_mut(api).tracked.insert_prefix(prefix) || was_excluded {
                     result.id = self.record_action(describe("track", prefix), author, id);
                 }
             }
@@ -134,6 +133,21 @@ impl Store {
         }
         self.audit.keep_result(command.token, result);
         self.refresh_sites();
+    }
+
+    /// Tracks the prefixes or the single key of an apply. Returns those that were not tracked before.
+    fn track_applied_keys(&mut self, wanted: &WantedKeys) -> Vec<String> {
+        let tracked = &mut self.audit.prefixes_mut(wanted.api).tracked;
+        let mut added = wanted.prefixes.clone();
+        added.retain(|prefix| tracked.insert_prefix(prefix));
+
+        if let Some(key) = wanted.single_key()
+            && tracked.single_keys().len() < PREFIXES_MAX
+            && tracked.insert_key(key)
+        {
+            added.push(key.to_owned());
+        }
+        added
     }
 
     /// Applies the key changes that `record` lists. Also fills in `record.since` and
@@ -300,7 +314,9 @@ impl Store {
     fn check_trackable(&self, api: Api, prefix: &str) -> Result<(), ChangeRefusal> {
         // Refuse a prefix that is itself a key and has nothing below it. The call to `list_owned`
         // tests for emptiness: with a limit of 0 keys, it returns `None` as soon as it finds one.
+        let mut exclusions = self.audit.watched[api as usize].excluded().iter();
         if self.find_stored(api, prefix.as_bytes()).is_some()
+            && !exclusions.any(|excluded| excluded == prefix)
             && self.list_owned(api, prefix, &mut 0).is_some()
         {
             let reason =
@@ -313,10 +329,20 @@ impl Store {
     fn check_untrackable(&self, api: Api, prefix: &str) -> Result<(), ChangeRefusal> {
         let tracked = self.audit.tracked(api);
         let secret = &self.audit.head.prefixes[api as usize].secret;
+        let watched = &self.audit.watched[api as usize];
+        if watched.excluded().iter().len() >= PREFIXES_MAX && watched.overlaps(prefix) {
+            let reason =
+                format!("at most {PREFIXES_MAX} watched keys and prefixes can be untracked");
+            return Err(refuse(prefix, &reason));
+        }
+
         let reason = match tracked.prefixes().find_enclosing(prefix) {
             _ if tracked.clone().remove_within(prefix) => return Ok(()),
             // A key outside the tracked prefixes can be marked as secret.
             None if self.accepts(Feature::SecretKeys) && secret.clone().remove_within(prefix) => {
+                return Ok(());
+            }
+            None if watched.overlaps(prefix) || self.has_restricted_values(api, prefix) => {
                 return Ok(());
             }
             Some(outer) => format!(
@@ -329,6 +355,15 @@ impl Store {
             ),
         };
         Err(refuse(prefix, &reason))
+    }
+
+    /// Returns whether a record has a value at or below `prefix` that nobody has asked to record.
+    fn has_restricted_values(&self, api: Api, prefix: &str) -> bool {
+        let records = self.list_key_records(0).filter(|record| record.api == api);
+        let mut diffs = records.flat_map(|record| record.keys);
+        diffs.any(|diff| {
+            diff.is_restricted && has_values(&diff) && is_at_or_below(&diff.key, prefix)
+        })
     }
 
     fn check_tracked_count(&self, api: Api, added: &[String]) -> Result<(), ChangeRefusal> {

@@ -1,5 +1,5 @@
-//! Computes the diff of an apply or an undo. All checks happen here, so that writing the keys
-//! cannot fail halfway.
+//! Computes the diff of an apply. All checks happen here, so that writing the keys cannot fail
+//! halfway.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,13 +8,13 @@ use oxetcd_base::access::ranges::Permission;
 use oxetcd_base::api::Api;
 use oxetcd_fleet::history::{
     APPLY_BYTES_MAX, APPLY_KEYS_MAX, ByteString, ChangeRefusal, KeyDiff, PlannedChange,
-    SITE_BYTES_MAX, UndoRequest, WantedKeys,
+    SITE_BYTES_MAX, WantedKeys,
 };
 
 use super::keys::{StoredKey, compare, to_path};
 use super::log::PREFIXES_MAX;
 use super::prefixes::{PrefixSet, is_at_or_below, list_ancestors, to_shown};
-use super::record::{AuditRecord, RECORD_BYTES_MAX, RecordClass, weigh};
+use super::record::{AuditRecord, RECORD_BYTES_MAX, weigh};
 use crate::encoding::hash;
 use crate::migrate::Feature;
 use crate::tree::reserved;
@@ -29,9 +29,6 @@ pub(super) const COMPARED_MAX: usize = 50_000;
 const HOOK_PREFIXES_MAX: usize = 1024;
 
 pub(super) const PREFIX_BYTES_MAX: usize = 1024;
-
-/// Maximum number of conflicting keys listed in the error of a refused undo.
-const NAMED_MAX: usize = 20;
 
 impl Store {
     /// Returns the diff between the stored keys and `wanted`. Fails unless the caller has
@@ -172,100 +169,6 @@ impl Store {
         })
     }
 
-    /// Plans the undo of a change. Returns the undo's audit record, which lists the writes that
-    /// restore the previous values.
-    pub(super) fn plan_undo(
-        &self,
-        caller: &Principal,
-        request: &UndoRequest,
-    ) -> Result<AuditRecord, ChangeRefusal> {
-        let id = request.id;
-        let undone = self.find_undoable(caller, id)?;
-        let api = undone.api;
-
-        let mut keys = Vec::new();
-        let mut changed = Vec::new();
-        for diff in undone.keys {
-            let current = self.find_stored(api, &diff.key);
-            if current.as_ref().map(|stored| &stored.value) == diff.after.as_ref() {
-                let restored = diff.before.as_ref().map(StoredKey::from_value);
-                match compare(diff.key.clone(), current, restored) {
-                    Some(inverse) => keys.push(inverse),
-                    // The undo would remove this key, but the key has since gained a TTL or a
-                    // lease, so `compare` ignores it. Report that as a conflict.
-                    None if diff.before.is_none() => changed.push(diff.key),
-                    // The original change kept this hook definition's value, and only marked it as
-                    // written by an authenticated user. Include the key, so that the undo removes
-                    // that mark.
-                    None if diff.is_rewrite() => keys.push(diff),
-                    None => {}
-                }
-            } else {
-                changed.push(diff.key);
-            }
-        }
-
-        if !changed.is_empty() {
-            let named = changed.iter().take(NAMED_MAX);
-            return Err(ChangeRefusal::ChangedSince {
-                id,
-                keys: named.map(|key| key.to_text().into_owned()).collect(),
-                count: changed.len(),
-            });
-        }
-        if api == Api::V2 {
-            let written = keys.iter().filter(|diff| diff.after.is_some());
-            let written = written.filter_map(|diff| std::str::from_utf8(&diff.key).ok());
-            self.check_tree(&written.collect(), &keys)?;
-        }
-
-        let record = AuditRecord {
-            action: "undo".to_owned(),
-            message: request.message.clone(),
-            api,
-            undoes: Some(id),
-            prefixes: undone.prefixes,
-            created_directory: undone.created_directory,
-            keys,
-            ..AuditRecord::default()
-        };
-        match self.find_emptied(&record) {
-            Some(prefix) if !request.force => Err(ChangeRefusal::WouldEmpty(prefix)),
-            Some(_) | None => Ok(record),
-        }
-    }
-
-    fn find_undoable(&self, caller: &Principal, id: u64) -> Result<AuditRecord, ChangeRefusal> {
-        let record = self.audit.find(id).ok_or(ChangeRefusal::Unknown(id))?;
-        let cannot = |why: &str| ChangeRefusal::Invalid(format!("cannot undo change {id}: {why}"));
-        let rights = self.rights_in(record.api, caller);
-        let keys = || record.keys.iter().map(|diff| &diff.key);
-
-        if record.class != RecordClass::Keys && self.is_administrator(caller) {
-            Err(cannot(
-                "it is administration, and only changes of keys can be undone",
-            ))
-        } else if !keys().any(|key| rights.permits_key(Permission::Read, key)) {
-            Err(ChangeRefusal::Unknown(id))
-        } else if !keys().all(|key| rights.permits_key(Permission::ReadWrite, key)) {
-            Err(ChangeRefusal::UndoDenied(id))
-        } else if !record.subject.is_empty() {
-            Err(cannot(
-                "it gave a directory a TTL; remove that with etcdctl updatedir, or undo the expiry",
-            ))
-        } else if record.is_partial() {
-            Err(cannot(
-                "its values are not kept, because they were too large or their prefix was untracked",
-            ))
-        } else if record.keys.len() > COMPARED_MAX + APPLY_KEYS_MAX {
-            Err(cannot(
-                "it has too many keys for one step; etcdctl history --show prints their values",
-            ))
-        } else {
-            Ok(record)
-        }
-    }
-
     /// Returns the key prefixes that the change in `record` covers. If the record lists none,
     /// returns all prefixes that the audit log tracks.
     pub(super) fn find_prefixes(&self, record: &AuditRecord) -> PrefixSet {
@@ -280,33 +183,9 @@ impl Store {
         prefixes
     }
 
-    /// Returns a prefix whose keys would all be removed by the change in `record`, if there is one.
-    fn find_emptied(&self, record: &AuditRecord) -> Option<String> {
-        let prefixes = self.find_prefixes(record);
-        let removed = list_removed(&record.keys);
-
-        let mut shrunk: BTreeSet<_> = removed
-            .iter()
-            .filter_map(|key| prefixes.find(key))
-            .collect();
-        let written = record.keys.iter().filter(|diff| diff.after.is_some());
-        for prefix in written.filter_map(|diff| prefixes.find(&diff.key)) {
-            shrunk.remove(prefix);
-        }
-        // A site without secrets is ordinary.
-        shrunk.retain(|prefix| !self.is_secrets_prefix(record.api, prefix));
-
-        let mut budget = COMPARED_MAX;
-        let emptied = shrunk.into_iter().find(|prefix| {
-            let owned = self.list_owned(record.api, prefix, &mut budget);
-            owned.is_some_and(|owned| owned.iter().all(|(key, _)| removed.contains(&key[..])))
-        });
-        emptied.map(|prefix| to_shown(prefix).to_owned())
-    }
-
     /// Checks that `keys` can be written to the v2 tree after the removals in `change`. For
     /// example, no path may be both a file and a directory. Returns the keys' ancestor directories.
-    fn check_tree<'a>(
+    pub(super) fn check_tree<'a>(
         &self,
         keys: &BTreeSet<&'a str>,
         change: &[KeyDiff],
@@ -350,7 +229,7 @@ impl Store {
     }
 }
 
-fn list_removed(change: &[KeyDiff]) -> BTreeSet<&[u8]> {
+pub(super) fn list_removed(change: &[KeyDiff]) -> BTreeSet<&[u8]> {
     let removals = change.iter().filter(|diff| diff.after.is_none());
     removals.map(|diff| &diff.key[..]).collect()
 }

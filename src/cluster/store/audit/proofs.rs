@@ -2,8 +2,8 @@
 //! access control was on. Hosts require this evidence before they run a hook that is defined in a
 //! key.
 //!
-//! Proofs exist from cluster version 6 on, and are created only for keys whose changes the audit
-//! log records. A proof covers one version of its key, so each later write needs a new proof.
+//! Proofs exist from cluster version 6 on, and are created only for tracked
+//! keys. A proof covers one version of its key, so each later write needs a new proof.
 //! Proofs are stored separately from the audit records, and outlive them.
 
 use std::collections::BTreeSet;
@@ -144,6 +144,10 @@ impl Store {
         }
 
         for WrittenKey { key, before, after } in written {
+            if !self.audit.tracked(api).contains(key) {
+                continue;
+            }
+
             let was_proven = before
                 .as_ref()
                 .is_some_and(|old| self.is_proven(api, key, old));

@@ -6,6 +6,7 @@ use jiff::Timestamp;
 use oxetcd_base::access::ranges::Permission;
 use oxetcd_base::access::{Author, Principal};
 use oxetcd_base::api::Api;
+use oxetcd_fleet::change_details::{Omissions, WatchedKey};
 use oxetcd_fleet::history::{
     HistoryEntry, HistoryPage, HistoryQuery, TrackedKey, TrackedPrefix, WantedKeys,
 };
@@ -124,6 +125,8 @@ impl Store {
             }));
         }
 
+        let (watched, excluded) = self.list_watched(&rights, keys);
+
         let mut is_secret = None;
         if let Some(api) = query.api
             && let Some(key) = keys[api as usize].map(str::as_bytes)
@@ -147,8 +150,47 @@ impl Store {
             may_omit_newer,
             tracked,
             tracked_keys,
+            watched,
+            excluded,
             caller: String::new(),
         }
+    }
+
+    /// Lists the watched keys and the exclusions that include the queried key. Without one, lists
+    /// all that the caller may read. Both arguments are indexed by [`Api`].
+    fn list_watched(
+        &self,
+        rights: &[KeyRights<'_>; 2],
+        keys: [Option<&str>; 2],
+    ) -> (Vec<WatchedKey>, Vec<TrackedPrefix>) {
+        let mut watched = Vec::new();
+        let mut excluded = Vec::new();
+        for (api, rights) in [Api::V2, Api::V3].into_iter().zip(rights) {
+            let is_shown = |root: &str, is_recursive: bool| {
+                let root = root.trim_end_matches('/');
+                let Some(key) = keys[api as usize] else {
+                    return rights.permits_key(Permission::Read, root.as_bytes())
+                        || rights.permits_prefix(Permission::Read, root);
+                };
+                (key == root || is_recursive && is_at_or_below(key.as_bytes(), root))
+                    && rights.permits_key(Permission::Read, key.as_bytes())
+            };
+
+            let stored = &self.audit.watched[api as usize];
+            let shown = stored.iter().filter(|(key, below)| is_shown(key, *below));
+            watched.extend(shown.map(|(key, recursive)| WatchedKey {
+                api,
+                key: key.to_owned(),
+                recursive,
+            }));
+
+            let shown = stored.excluded().iter().filter(|root| is_shown(root, true));
+            excluded.extend(shown.map(|prefix| TrackedPrefix {
+                api,
+                prefix: to_shown(prefix).to_owned(),
+            }));
+        }
+        (watched, excluded)
     }
 
     /// Lists all changes of keys, newest first. Each comes with the result of `describe` for its
@@ -228,16 +270,21 @@ impl Store {
         entry
     }
 
-    /// Returns the audit records whose IDs are greater than `after`, oldest first.
+    /// Returns the audit records whose IDs are greater than `after`, oldest first. Leaves out the
+    /// ordinary writes that nobody has asked to record, because a busy key would flood the journal.
     pub fn list_changes_after(&self, after: u64) -> Vec<LoggedChange> {
         let records = self.audit.list_after(after).into_iter();
         let records = records.filter_map(|(_, encoded)| decode_record(encoded).ok());
-        records.map(to_logged).collect()
+        let is_requested = |record: &AuditRecord| {
+            let mut diffs = record.keys.iter();
+            record.keys.is_empty() || record.is_whole() || diffs.any(|diff| !diff.is_restricted)
+        };
+        records.filter(is_requested).map(to_logged).collect()
     }
 }
 
 /// Filters a record's keys down to those that the caller may read and that are at or below `key`.
-/// Returns `None` if no key remains.
+/// Returns `None` if no key remains. A diff stays restricted unless the caller may write its key.
 fn redact(
     mut record: AuditRecord,
     rights: &KeyRights<'_>,
@@ -251,6 +298,15 @@ fn redact(
     }
 
     (record.keys).retain(|diff| key.is_none_or(|key| is_at_or_below(&diff.key, key)));
+    for diff in record.keys.iter_mut().filter(|diff| diff.is_restricted) {
+        diff.is_restricted = !rights.permits_key(Permission::Write, &diff.key);
+    }
+
+    let Omissions { keys, more } = &mut record.omissions;
+    let unreadable = keys.extract_if(.., |omitted| {
+        !rights.permits_key(Permission::Read, &omitted.key)
+    });
+    *more = more.saturating_add(unreadable.count());
     (!record.keys.is_empty()).then_some(record)
 }
 
@@ -260,7 +316,10 @@ fn to_entry(mut record: AuditRecord, with_values: bool) -> HistoryEntry {
 
     if !with_values {
         record.keys.truncate(NAMED_MAX);
-        for diff in &mut record.keys {
+        record.events = Vec::new();
+    }
+    for diff in &mut record.keys {
+        if diff.is_restricted || !with_values {
             diff.before = None;
             diff.after = None;
         }
@@ -289,6 +348,8 @@ fn to_entry(mut record: AuditRecord, with_values: bool) -> HistoryEntry {
         has_values: record.keys.iter().any(has_values),
         keys: record.keys,
         is_partial,
+        not_restored: record.omissions,
+        events: record.events,
         ..HistoryEntry::default()
     }
 }

@@ -4,7 +4,10 @@ use std::collections::BTreeSet;
 
 use oxetcd_base::access::{Author, Principal};
 use oxetcd_base::api::Api;
+use oxetcd_fleet::change_details::{EventStatus, Omissions};
 use oxetcd_fleet::history::{ByteString, KeyDiff, SITE_BYTES_MAX, WantedKeys};
+
+use crate::encoding::hash;
 
 /// Maximum total size of the keys and values in one record.
 pub(super) const RECORD_BYTES_MAX: usize = 16 << 20;
@@ -59,9 +62,15 @@ pub(super) struct AuditRecord {
     pub(super) proven_before: BTreeSet<ByteString>,
     /// The host that tries the change first. It is stored from cluster version 7 on.
     pub(super) first: Option<String>,
-    /// The topmost v2 directory that the apply of a single key has created. An undo removes it again,
+    /// The topmost v2 directory that the write of a single key has created. An undo removes it again,
     /// unless it has other keys by then.
     pub(super) created_directory: Option<String>,
+    /// What an undo of this write cannot restore or, for an undo, what it has not restored. Empty
+    /// below cluster version 11.
+    pub(super) omissions: Omissions,
+    /// The results of the event hooks that a client has waited for, sorted by host and hook. Empty
+    /// below cluster version 11.
+    pub(super) events: Vec<EventStatus>,
 }
 
 impl RecordClass {
@@ -78,6 +87,16 @@ impl RecordClass {
 }
 
 impl AuditRecord {
+    /// The action of the record of the permanent keys that have expired with their directory.
+    pub(super) const EXPIRY: &str = "expire";
+
+    /// Returns a digest of the keyspace and the names of the keys.
+    pub(super) fn digest_keys(&self) -> u64 {
+        self.keys.iter().fold(self.api as u64, |digest, diff| {
+            hash::numbers([digest, hash::bytes(&diff.key)])
+        })
+    }
+
     pub(super) fn is_apply(&self) -> bool {
         self.action == "apply"
     }

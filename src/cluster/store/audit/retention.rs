@@ -2,10 +2,15 @@
 //! evicted. From cluster version 10 on, an evicted change is retained while rollouts need it, so
 //! that writes of other keys cannot cancel its undo. The log then has gaps before the window.
 //!
+//! From cluster version 11 on, an evicted change is also retained until a later one has the same
+//! keys. So a busy key displaces its own older changes, but not the last change of another key.
+//!
 //! These rules read `last_change` and the fields `outcome`, `undo_on_failure`, `undoes` and
 //! `undone_by` of the coordinator's records. All releases of a cluster version must therefore decode
 //! those records alike.
 
+use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -14,19 +19,28 @@ use oxetcd_fleet::rollout::state::{ChangeRecord, FleetState};
 
 use super::codec::decode_record;
 use super::log::{AuditLog, RETAINED};
-use super::record::RecordClass;
+use super::record::{AuditRecord, RecordClass};
 use crate::Store;
 use crate::migrate::Rule;
 
 /// The maximum number of records in the window of each [`RecordClass`].
 pub(super) const RECORDS_MAX: usize = 10_000;
 
-/// The maximum number of retained changes. It exceeds the number of records that the coordinator keeps.
+/// The maximum number of retained changes at cluster version 10. The coordinator keeps no more records.
 pub(super) const RETAINED_MAX: usize = 1024;
+
+/// The number of retained changes that a trim leaves, from cluster version 11 on.
+pub(super) const TRIMMED_MAX: usize = 4096;
+
+/// The number of further changes that cause the next trim. A flood of new keys thus pays for one
+/// trim in this many writes.
+const TRIM_SLACK: usize = 1024;
 
 /// The reason to retain a change. If the retained changes exceed their limits, the lowest go first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Need {
+    /// No later change has the same keys, so it may still be undone by hand.
+    Last,
     /// The change has an outcome. It may still be reported, suspected of a failure, or undone by hand.
     Ended,
     Open,
@@ -38,20 +52,31 @@ impl Store {
     /// Evicts the oldest records of `class` until its window is within its limits.
     pub(super) fn evict_records(&mut self, class: RecordClass) {
         let bytes_max = class.bytes_max(self.record_bytes_max());
-        let retains = class == RecordClass::Keys && self.follows(Rule::NeededChangesAreRetained);
+        let retains_needed = self.follows(Rule::NeededChangesAreRetained);
+        let retains_last = self.follows(Rule::LastChangesAreRetained);
         let state = self.records.state();
 
         while let Some((id, encoded)) = self.audit.pop_excess(class, bytes_max) {
-            if !retains {
+            if class != RecordClass::Keys {
                 continue;
             }
+            let Ok(record) = decode_record(&encoded) else {
+                continue;
+            };
 
-            if is_needed(state, id, &encoded) {
+            if !retains_needed {
+                self.audit.forget(&record);
+            } else if is_needed(state, &record) || retains_last && self.audit.is_last(&record) {
                 self.audit.last_retained = id;
                 self.audit.push(class, id, encoded);
-                self.audit.trim_retained(state, bytes_max);
+                if retains_last {
+                    self.audit.trim_last_changes(state, bytes_max);
+                } else {
+                    let rank = |id, _: &Bytes| find_need(state, id);
+                    self.audit.trim_retained(rank, RETAINED_MAX, bytes_max);
+                }
             } else {
-                self.audit.note_removals(&encoded);
+                self.audit.drop_change(&record);
             }
         }
     }
@@ -67,11 +92,49 @@ impl AuditLog {
         window.pop()
     }
 
-    /// Drops the retained changes that are no longer needed, and those beyond the limits.
-    fn trim_retained(&mut self, state: &FleetState, bytes_max: usize) {
+    /// Returns whether no later change has the same keys as `record`.
+    fn is_last(&self, record: &AuditRecord) -> bool {
+        let digest = record.digest_keys();
+        let later = (
+            Bound::Excluded((digest, record.id)),
+            Bound::Included((digest, u64::MAX)),
+        );
+        self.changes_by_keys.range(later).next().is_none()
+    }
+
+    /// Trims the retained changes by the rules of cluster version 11, if they exceed a limit.
+    fn trim_last_changes(&mut self, state: &FleetState, bytes_max: usize) {
+        let queue = &self.queues[RETAINED];
+        if queue.records.len() <= TRIMMED_MAX + TRIM_SLACK && queue.bytes <= bytes_max {
+            return;
+        }
+
+        // The IDs of each digest ascend, so the map keeps the last one.
+        let last_ids = BTreeMap::from_iter(self.changes_by_keys.iter().copied());
+        let mut last_ids = Vec::from_iter(last_ids.into_values());
+        last_ids.sort_unstable();
+
+        let rank = |id: u64, encoded: &Bytes| {
+            let is_unneeded = id > state.last_change
+                && !decode_record(encoded).is_ok_and(|record| is_needed(state, &record));
+            match find_need(state, id) {
+                Some(need) if !is_unneeded => Some(need),
+                Some(_) | None => last_ids.binary_search(&id).is_ok().then_some(Need::Last),
+            }
+        };
+        self.trim_retained(rank, TRIMMED_MAX, bytes_max);
+    }
+
+    /// Drops the retained changes for which `rank` finds no need, and those beyond the limits.
+    fn trim_retained(
+        &mut self,
+        rank: impl Fn(u64, &Bytes) -> Option<Need>,
+        count_max: usize,
+        bytes_max: usize,
+    ) {
         let queue = &mut Arc::make_mut(&mut self.queues)[RETAINED];
         let mut ranks: Vec<_> = (queue.records.iter())
-            .map(|(id, encoded)| (find_need(state, *id), *id, encoded.len()))
+            .map(|(id, encoded)| (rank(*id, encoded), *id, encoded.len()))
             .collect();
         ranks.sort_unstable();
 
@@ -79,7 +142,13 @@ impl AuditLog {
         let mut kept = Vec::new();
         let mut bytes = 0;
         for (need, id, size) in ranks.into_iter().rev() {
-            if need.is_some() && kept.len() < RETAINED_MAX && bytes + size <= bytes_max {
+            // Leave a quarter free, so that a flood of large values does not cause a trim for each.
+            let room = if need == Some(Need::Last) {
+                bytes_max / 4 * 3
+            } else {
+                bytes_max
+            };
+            if need.is_some() && kept.len() < count_max && bytes + size <= room {
                 kept.push(id);
                 bytes += size;
             }
@@ -91,16 +160,20 @@ impl AuditLog {
         let dropped = Vec::from_iter(dropped.map(|(_, encoded)| encoded.clone()));
         queue.retain(is_kept);
 
-        for encoded in &dropped {
-            self.note_removals(encoded);
+        for record in dropped.iter().flat_map(decode_record) {
+            self.drop_change(&record);
         }
     }
 
-    /// Remembers the keys that a dropped change has removed, or may have if it lacks their values or names.
-    fn note_removals(&mut self, encoded: &Bytes) {
-        let Ok(record) = decode_record(encoded) else {
-            return;
-        };
+    fn forget(&mut self, record: &AuditRecord) {
+        self.changes_by_keys
+            .remove(&(record.digest_keys(), record.id));
+    }
+
+    /// Forgets a change, but remembers the keys that it has removed, or may have if it lacks their values or names.
+    fn drop_change(&mut self, record: &AuditRecord) {
+        self.forget(record);
+
         for diff in record.keys.iter().filter(|diff| diff.after.is_none()) {
             let removals = &mut Arc::make_mut(&mut self.dropped_removals)[record.api as usize];
             removals.insert(&diff.key, record.index);
@@ -112,15 +185,15 @@ impl AuditLog {
     }
 }
 
-/// Returns whether a change that leaves the window is to be retained.
-fn is_needed(state: &FleetState, id: u64, encoded: &Bytes) -> bool {
-    if id <= state.last_change {
-        return state.changes.contains_key(&id);
+/// Returns whether rollouts need a change that leaves the window.
+fn is_needed(state: &FleetState, record: &AuditRecord) -> bool {
+    if record.id <= state.last_change {
+        return state.changes.contains_key(&record.id);
     }
 
     // The leader has not processed this change. In a cluster without hooks it never does, so only
     // retain what an undo depends on.
-    decode_record(encoded).is_ok_and(|record| record.undo_as.is_some() || record.undoes.is_some())
+    record.undo_as.is_some() || record.undoes.is_some()
 }
 
 /// Returns why the retained change `id` is still needed, if it is.

@@ -50,10 +50,12 @@ impl Store {
         Ok(())
     }
 
-    /// Fails if `key` is not tracked yet, and no further single key can be.
+    /// Fails if the changes of `key` are not recorded yet, and no further single key can be tracked.
     pub(super) fn check_single_key_count(&self, api: Api, key: &str) -> Result<(), ChangeRefusal> {
-        let tracked = self.audit.tracked(api);
-        if tracked.single_keys().len() >= PREFIXES_MAX && !tracked.contains(key.as_bytes()) {
+        let recorded = self.audit.recorded(api);
+        if recorded.tracked.single_keys().len() >= PREFIXES_MAX
+            && !recorded.contains(key.as_bytes())
+        {
             return Err(ChangeRefusal::Invalid(format!(
                 "at most {PREFIXES_MAX} single keys can be tracked: let root track a common parent, or untrack some, with etcdctl history"
             )));

@@ -7,6 +7,7 @@ mod retention;
 mod secrets;
 mod single_key;
 mod sites;
+mod watched;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

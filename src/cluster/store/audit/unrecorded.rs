@@ -1,5 +1,5 @@
 //! Finds the changes of keys that the audit log lacks: those of keys with a TTL or a lease, of
-//! untracked keys, of keys that did not fit into their record, and of dropped records.
+//! keys that are neither tracked nor watched, of keys that did not fit into their record, and of dropped records.
 //!
 //! The search uses the v2 events and the old v3 versions. It affects no replicated state directly,
 //! so members may differ in how far back they can see.
@@ -18,14 +18,42 @@ use crate::{Interest, NodeView, Path, SCAN_MAX, Store};
 const OPAQUE: u64 = 0;
 
 /// The digests of a key's values at the start and the end of a period. `None` is a missing key.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 struct NetChange {
     before: Option<u64>,
     after: Option<u64>,
+    was_temporary: bool,
     is_temporary: bool,
+    /// The index at which the key was removed with its directory. Its event does not say whether the key had a TTL.
+    removed_at: Option<u64>,
 }
 
 type NetChanges = BTreeMap<String, NetChange>;
+
+/// The values that a search compares.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Compared {
+    AllValues,
+    /// A key that expires counts as missing.
+    PermanentValues,
+}
+
+impl NetChange {
+    fn is_change_of(&self, compared: Compared) -> bool {
+        if compared == Compared::AllValues {
+            return self.before != self.after;
+        }
+
+        // A key that has only gained or lost its TTL gives the same files as before.
+        let before = if self.was_temporary {
+            None
+        } else {
+            self.before
+        };
+        let after = if self.is_temporary { None } else { self.after };
+        self.before != self.after && before != after
+    }
+}
 
 impl Store {
     /// Lists the keys in `scope` whose values differ between the indexes `after` and `until`,
@@ -35,6 +63,7 @@ impl Store {
         scope: &KeyScope,
         after: u64,
         until: u64,
+        compared: Compared,
     ) -> Vec<String> {
         let api = scope.api;
         let until = until.min(self.position_in(api));
@@ -51,19 +80,35 @@ impl Store {
                 Api::V3 => self.compare_versions(root, after, until),
             });
         }
-        changes.retain(|key, change| change.before != change.after && scope.watches(api, key));
+        changes.retain(|key, change| change.is_change_of(compared) && scope.watches(api, key));
         if changes.is_empty() {
             return Vec::new();
         }
 
-        let recorded: BTreeSet<String> = self
-            .list_key_records(0)
-            .filter(|record| record.api == api)
-            .take_while(|record| record.index > after)
-            .flat_map(|record| record.keys)
-            .map(|diff| diff.key.to_text().into_owned())
-            .collect();
-        changes.retain(|key, change| change.is_temporary || !recorded.contains(key));
+        let mut recorded_keys = BTreeSet::new();
+        let mut recorded_spans = Vec::new();
+        let records = self.list_key_records(0).filter(|record| record.api == api);
+        for record in records.take_while(|record| record.index > after) {
+            if !record.is_truncated {
+                recorded_spans.extend(record.since.map(|since| since + 1..=record.index));
+            }
+            let keys = record.keys.iter();
+            recorded_keys.extend(keys.map(|diff| diff.key.to_text().into_owned()));
+        }
+
+        changes.retain(|key, change| {
+            if compared == Compared::AllValues {
+                return change.is_temporary || !recorded_keys.contains(key);
+            }
+
+            // The record of a removal has all permanent keys, so one that it lacks had a TTL.
+            let is_in_record = |index| recorded_spans.iter().any(|span| span.contains(&index));
+            let was_expiring = change.removed_at.is_some_and(is_in_record)
+                && self.audit.recorded(api).contains(key.as_bytes());
+            let expires_with_directory = api == Api::V2
+                && to_path(key.as_bytes()).is_some_and(|path| self.is_in_expiring_directory(&path));
+            !recorded_keys.contains(key) && !was_expiring && !expires_with_directory
+        });
         changes.into_keys().collect()
     }
 
@@ -95,6 +140,7 @@ impl Store {
             let first = changes.entry(path.text().to_owned()).or_insert(change);
             *first = NetChange {
                 before: first.before,
+                was_temporary: first.was_temporary,
                 ..change
             };
         };
@@ -105,21 +151,25 @@ impl Store {
         {
             next = window.resume_at;
             for event in window.events.iter().filter(|event| event.index() <= until) {
+                let previous = event.prev_node.as_deref();
+                let was_temporary = previous.is_some_and(|node| node.deadline.is_some());
                 let change = NetChange {
-                    before: event.prev_node.as_deref().and_then(digest_node),
+                    before: previous.and_then(digest_node),
                     after: digest_node(&event.node),
+                    was_temporary,
                     is_temporary: event.node.deadline.is_some(),
+                    removed_at: None,
                 };
                 note(&event.node.path, change);
+
+                let removal = NetChange {
+                    before: Some(OPAQUE),
+                    was_temporary,
+                    removed_at: Some(event.index()),
+                    ..NetChange::default()
+                };
                 for path in &event.removed {
-                    note(
-                        path,
-                        NetChange {
-                            before: Some(OPAQUE),
-                            after: None,
-                            is_temporary: false,
-                        },
-                    );
+                    note(path, removal);
                 }
             }
         }
@@ -138,9 +188,9 @@ impl Store {
                 changes.insert(
                     path.text().to_owned(),
                     NetChange {
-                        before: None,
                         after: Some(OPAQUE),
                         is_temporary,
+                        ..NetChange::default()
                     },
                 );
             }
@@ -163,7 +213,9 @@ impl Store {
             let mut change = NetChange {
                 before: old.map(|version| hash::bytes(&version.value)),
                 after: new.map(|version| hash::bytes(&version.value)),
+                was_temporary: old.is_some_and(|version| version.lease != 0),
                 is_temporary: new.is_some_and(|version| version.lease != 0),
+                removed_at: None,
             };
 
             let is_compacted = old.is_some_and(|version| version.mod_revision > after);
@@ -179,10 +231,10 @@ impl Store {
     /// Returns whether a key must be assumed to have changed, if it was written in the period and
     /// its first value is no longer known.
     ///
-    /// An untracked key that was rewritten recently is probably a heartbeat. Only its known writes
+    /// An unrecorded key that was rewritten recently is probably a heartbeat. Only its known writes
     /// count, because it would otherwise prevent every undo.
     fn may_hide_change(&self, api: Api, key: &str, is_rewritten: bool) -> bool {
-        !is_rewritten || self.audit.tracked(api).contains(key.as_bytes())
+        !is_rewritten || self.audit.recorded(api).contains(key.as_bytes())
     }
 }
 

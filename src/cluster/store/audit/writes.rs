@@ -1,106 +1,29 @@
-//! Records ordinary writes (not `apply` or `undo`) in the audit log, if their keys are below a
-//! prefix that the audit log tracks.
+//! Records ordinary writes (not `apply` or `undo`) in the audit log, if they change a permanent key
+//! that is tracked or watched.
 //!
-//! A member attaches the author to a write only if the write may change a tracked key, so other
-//! writes have no overhead. If a prefix becomes tracked while a write is in flight, the author is
-//! missing. The store then refuses the write, and the member proposes it again with the author.
+//! From cluster version 11 on, such a write is recorded whole, with its other keys, so that an undo
+//! takes all of it back. The record names what it cannot hold.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use oxetcd_base::access::Author;
 use oxetcd_base::api::Api;
-use oxetcd_fleet::history::{ByteString, KeyDiff};
+use oxetcd_fleet::change_details::{OmissionCause, Omissions};
+use oxetcd_fleet::history::{APPLY_KEYS_MAX, ByteString, KeyDiff};
 
 use super::keys::{StoredKey, compare};
 use super::proofs::{Authorship, WrittenKey};
 use super::record::{AuditRecord, RECORD_BYTES_MAX, weigh};
+use crate::migrate::Rule;
 use crate::mvcc::{self, Op, Operation, Reply};
 use crate::tree::reserved;
 use crate::{Command, CommandId, Error, Event, Outcome, Path, Stamped, Store};
 
+/// The size up to which a record takes values. The rest of it is for the names of further keys.
+const VALUES_BYTES_MAX: usize = RECORD_BYTES_MAX / 4 * 3;
+
 impl Store {
-    /// Returns whether a v2 command might write to a key that the audit log tracks.
-    #[inline]
-    pub fn is_tracked_command(&self, command: &Command) -> bool {
-        !self.audit.tracked(Api::V2).is_empty() && self.reaches_tracked_path(command)
-    }
-
-    fn reaches_tracked_path(&self, mut command: &Command) -> bool {
-        let tracked = self.audit.tracked(Api::V2);
-        let is_within = |path: &Path| tracked.contains(path.text().as_bytes());
-        // Test whether `path` is inside a tracked prefix, or is an ancestor of one. This also
-        // treats `/a` as an ancestor of `/ab`. Such a false positive is harmless: it only adds the
-        // command's author to the Raft entry.
-        let overlaps = |path: &Path| {
-            let key = path.text().as_bytes();
-            is_within(path)
-                || tracked
-                    .find_start_after(key)
-                    .is_some_and(|start| start.starts_with(key))
-        };
-
-        while let Command::Once { command: inner, .. } | Command::Checked { command: inner, .. } =
-            command
-        {
-            command = inner;
-        }
-        if let Command::Transaction(transaction) = command {
-            return (transaction.operations()).any(|step| !step.is_read() && overlaps(step.path()));
-        }
-
-        let reaches_below = matches!(
-            command,
-            Command::Delete { .. }
-                | Command::CreateInOrder { .. }
-                | Command::Update { ttl: Some(_), .. }
-                | Command::Refresh { ttl: Some(_), .. }
-        );
-        match command.path() {
-            Some(path) if reaches_below => overlaps(path),
-            Some(path) => is_within(path),
-            // Count `Expire` as a possible change of tracked keys. Keys with a TTL are not tracked,
-            // but an expiring directory also removes the permanent keys inside it.
-            None => matches!(command, Command::Expire),
-        }
-    }
-
-    /// Returns whether a v3 operation may change a key that the audit log tracks. Leased keys are
-    /// ignored, unless the operation turns a permanent key into a leased one, or the reverse.
-    #[inline]
-    pub fn is_tracked_operation(&self, operation: &Operation) -> bool {
-        !self.audit.tracked(Api::V3).is_empty()
-            && matches!(operation, Operation::Kv(op) if self.reaches_tracked_key(op))
-    }
-
-    fn reaches_tracked_key(&self, op: &Op) -> bool {
-        let tracked = self.audit.tracked(Api::V3);
-        let is_within = |key: &[u8]| tracked.contains(key);
-        let is_permanent = |key: &[u8]| {
-            self.find_stored(Api::V3, key)
-                .is_some_and(|stored| !stored.is_temporary)
-        };
-
-        match op {
-            Op::Range(_) => false,
-            Op::Put(put) => {
-                let puts_without_lease = put.lease == 0 && !put.ignore_lease;
-                is_within(&put.key) && (puts_without_lease || is_permanent(&put.key))
-            }
-            Op::Delete(mvcc::Delete { range, .. }) if range.end.is_empty() => {
-                is_within(&range.key) && is_permanent(&range.key)
-            }
-            Op::Delete(mvcc::Delete { range, .. }) => {
-                is_within(&range.key)
-                    || tracked
-                        .find_start_after(&range.key)
-                        .is_some_and(|start| range.contains(start))
-            }
-            Op::Txn(txn) => {
-                (txn.success.iter().chain(&txn.failure)).any(|op| self.reaches_tracked_key(op))
-            }
-        }
-    }
-
     /// Applies a v2 command, and records its changes in the audit log. Used for commands that may
     /// change an audited key.
     #[inline(never)]
@@ -122,6 +45,12 @@ impl Store {
         // Clone the tree only if several keys can change. The tree is copy-on-write, so holding a
         // clone forces the write to copy parts of it.
         let earlier = (!is_single).then(|| self.tree.nodes().clone());
+        let created_directory = match command.path() {
+            Some(path) if old_node.is_none() && self.follows(Rule::WritesAreRecordedWhole) => {
+                self.find_missing_directory(Api::V2, path.text())
+            }
+            Some(_) | None => None,
+        };
         let first = events.len();
         let since = self.index;
         let outcome = self.apply_command(command, events)?;
@@ -143,16 +72,13 @@ impl Store {
 
         let changed = events[first..].iter();
         let changed = changed.flat_map(|event| event.removed.iter().chain([&event.node.path]));
-        let tracked = self.audit.tracked(Api::V2);
         // Add the command's path too, because changing only a TTL produces no event.
         let mut paths: Vec<&Path> = (changed.chain(command.path()))
-            .filter(|path| tracked.contains(path.text().as_bytes()))
             .filter(|path| !reserved::is_internal(path))
             .collect();
-        paths.sort_by(|left, right| left.text().cmp(right.text()));
-        paths.dedup();
+        self.select_keys(Api::V2, &mut paths, |path| path.text().as_bytes());
 
-        let written = paths.into_iter().map(|path| {
+        let written = paths.iter().map(|&path| {
             let before = (earlier.as_ref()).map_or(old_node.as_ref(), |nodes| nodes.get(path));
             let [before, after] =
                 [before, self.tree.get(path)].map(|node| node.and_then(StoredKey::from_node));
@@ -165,21 +91,38 @@ impl Store {
         let written = written.collect();
 
         let is_expiry = matches!(command, Command::Expire);
-        let action = if is_expiry { "expire" } else { "write" };
-        let record = self.settle_write(Api::V2, action, written, find_authorship(command));
+        let action = if is_expiry {
+            AuditRecord::EXPIRY
+        } else {
+            "write"
+        };
+        let mut record = self.settle_write(Api::V2, action, written, find_authorship(command));
+        record.created_directory = created_directory;
+
+        if let Some(nodes) = &earlier
+            && !is_expiry
+            && self.follows(Rule::UndoNamesOmissions)
+        {
+            let is_removed_directory = |path: &Path| {
+                nodes.get(path).is_some_and(|node| node.is_directory()) && !self.contains(path)
+            };
+            let empty = list_leaves(&paths).filter(|path| is_removed_directory(path));
+            let names = empty.map(|path| path.text().into());
+            (record.omissions).extend(names, OmissionCause::EmptyDirectory);
+        }
         self.append_write(record, since, author, entry.id);
         Ok(outcome)
     }
 
     /// Builds the audit record for setting a TTL on `directory`. The record lists the keys that
-    /// will expire with the directory, if the audit log tracks them.
+    /// will expire with the directory, if the audit log records them.
     ///
     /// The record is made now rather than at expiry, so that it can name the user who set the TTL.
     fn describe_directory_ttl(&self, directory: &Path) -> AuditRecord {
-        let tracked = self.audit.tracked(Api::V2);
+        let recorded = self.audit.recorded(Api::V2);
         let below = self.tree.below(directory);
         let mut diffs = below.iter().filter_map(|path| {
-            if !tracked.contains(path.text().as_bytes()) {
+            if !recorded.contains(path.text().as_bytes()) {
                 return None;
             }
 
@@ -188,7 +131,9 @@ impl Store {
                 is_temporary: true,
                 ..before.clone()
             };
-            compare(path.text().into(), Some(before), Some(after))
+            let mut diff = compare(path.text().into(), Some(before), Some(after))?;
+            diff.is_restricted = !recorded.tracked.contains(&diff.key);
+            Some(diff)
         });
 
         AuditRecord {
@@ -214,13 +159,9 @@ impl Store {
         let reply = self.execute_v3(operation)?;
 
         let keyspace = self.keyspace();
-        let tracked = self.audit.tracked(Api::V3);
         let changed = keyspace.list_changes_at(earlier + 1).iter();
-        let mut keys: Vec<_> = (changed.map(|version| &version.key))
-            .filter(|key| tracked.contains(key))
-            .collect();
-        keys.sort();
-        keys.dedup();
+        let mut keys = Vec::from_iter(changed.map(|version| &version.key));
+        self.select_keys(Api::V3, &mut keys, |key| key);
 
         let written = keys.into_iter().map(|key| {
             let [before, after] = [earlier, earlier + 1]
@@ -243,6 +184,18 @@ impl Store {
         Ok(reply)
     }
 
+    /// Reduces the keys that a write has touched to those that belong in its record, and sorts them.
+    fn select_keys<K: ?Sized>(&self, api: Api, keys: &mut Vec<&K>, name: impl Fn(&K) -> &[u8]) {
+        let recorded = self.audit.recorded(api);
+        let is_recorded = |key: &&K| recorded.contains(name(key));
+        if !(self.follows(Rule::WritesAreRecordedWhole) && keys.iter().any(is_recorded)) {
+            keys.retain(is_recorded);
+        }
+
+        keys.sort_by(|left, right| name(left).cmp(name(right)));
+        keys.dedup_by(|left, right| name(left) == name(right));
+    }
+
     /// Returns an audit record of the keys in `written` that changed. Also notes in the store which
     /// values came from an authenticated user.
     fn settle_write(
@@ -257,14 +210,48 @@ impl Store {
         let proven_before = self.prove_write(api, &written, authorship);
         self.note_written_assignments(api, &written);
 
-        let mut diffs = written
-            .into_iter()
-            .filter_map(|WrittenKey { key, before, after }| compare(key, before, after));
+        let mut diffs = Vec::new();
+        let mut expiring = Vec::new();
+        for WrittenKey { key, before, after } in written {
+            if after.is_none() && before.as_ref().is_some_and(|old| old.is_temporary) {
+                expiring.push(key);
+            } else {
+                diffs.extend(compare(key, before, after));
+            }
+        }
 
+        let mut omissions = self.sort_out(api, &mut diffs);
+        if self.follows(Rule::UndoNamesOmissions) && action != AuditRecord::EXPIRY {
+            omissions.extend(expiring, OmissionCause::Expiring);
+        }
         AuditRecord {
             proven_before,
-            ..collect_record(api, action, &mut diffs)
+            omissions,
+            ..collect_record(api, action, &mut diffs.into_iter())
         }
+    }
+
+    /// Removes and returns the diffs that the record of a write must not or cannot hold. Restricts
+    /// the values that nobody has asked to record.
+    fn sort_out(&self, api: Api, diffs: &mut Vec<KeyDiff>) -> Omissions {
+        let recorded = self.audit.recorded(api);
+        let mut omissions = Omissions::default();
+        if !diffs.iter().any(|diff| recorded.contains(&diff.key)) {
+            diffs.clear();
+        }
+
+        // The other keys must not displace the recorded ones, or make the change too large for an undo.
+        let is_too_large = diffs.len() > APPLY_KEYS_MAX
+            || diffs.iter().map(weigh).sum::<usize>() > VALUES_BYTES_MAX;
+        let left_out = diffs.extract_if(.., |diff| {
+            recorded.excludes(&diff.key) || is_too_large && !recorded.contains(&diff.key)
+        });
+        omissions.extend(left_out.map(|diff| diff.key), OmissionCause::ValueNotKept);
+
+        for diff in diffs {
+            diff.is_restricted = !recorded.tracked.contains(&diff.key);
+        }
+        omissions
     }
 
     fn append_write(
@@ -283,6 +270,14 @@ impl Store {
             });
         }
     }
+}
+
+/// Lists those of `paths` that are the parent of no other.
+fn list_leaves<'a>(paths: &[&'a Path]) -> impl Iterator<Item = &'a Path> {
+    let parents = paths.iter().filter_map(|path| path.text().rsplit_once('/'));
+    let parents = BTreeSet::from_iter(parents.map(|(parent, _)| parent));
+    let leaves = paths.iter().copied();
+    leaves.filter(move |path| !parents.contains(path.text()))
 }
 
 fn find_authorship(command: &Command) -> Authorship {
@@ -316,9 +311,7 @@ fn collect_record(api: Api, action: &str, diffs: &mut dyn Iterator<Item = KeyDif
 
     let mut bytes = 0;
     for mut diff in diffs {
-        // Omit values that would fill the record beyond three quarters, to leave room for the names
-        // of the remaining keys.
-        if bytes + weigh(&diff) > RECORD_BYTES_MAX / 4 * 3 {
+        if bytes + weigh(&diff) > VALUES_BYTES_MAX {
             diff.before = None;
             diff.after = None;
         }

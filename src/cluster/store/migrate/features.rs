@@ -29,6 +29,8 @@ pub(crate) enum Feature {
     DecisionDeltas,
     LargeApplies,
     SingleKeyApplies,
+    WatchedKeys,
+    EventStatuses,
 }
 
 impl Feature {
@@ -52,6 +54,7 @@ impl Feature {
             Self::SecretKeys | Self::Sites => ClusterVersion::V7,
             Self::CaRecords | Self::DecisionDeltas | Self::LargeApplies => ClusterVersion::V8,
             Self::SingleKeyApplies => ClusterVersion::V9,
+            Self::WatchedKeys | Self::EventStatuses => ClusterVersion::V11,
         }
     }
 }

@@ -40,6 +40,12 @@ pub(crate) enum Rule {
     UndoHasLeadersTime,
     /// The audit log retains the evicted changes that rollouts still need.
     NeededChangesAreRetained,
+    /// The audit log also retains an evicted change that is the last one of its keys.
+    LastChangesAreRetained,
+    /// The record of an ordinary write has all its permanent keys, and not only the tracked ones.
+    WritesAreRecordedWhole,
+    /// An undo restores what it can, and names the rest.
+    UndoNamesOmissions,
 }
 
 impl Rule {
@@ -58,6 +64,9 @@ impl Rule {
             Self::EarlyRecoveriesSkipIds => ClusterVersion::V7,
             Self::ClientsCompactAfterLeader | Self::UndoHasLeadersTime => ClusterVersion::V9,
             Self::NeededChangesAreRetained => ClusterVersion::V10,
+            Self::LastChangesAreRetained
+            | Self::WritesAreRecordedWhole
+            | Self::UndoNamesOmissions => ClusterVersion::V11,
         }
     }
 }

@@ -39,7 +39,7 @@ pub struct ChangeQueue {
     pub is_exclusive: bool,
 }
 
-/// A write of an untracked key that hooks are still applying. It has no ID, because the history lacks it.
+/// An unrecorded write that hooks are still applying. It has no ID, because the history lacks it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct UnrecordedWrite {

@@ -24,6 +24,9 @@ pub trait ChangeHistory {
     /// although no recorded change accounts for that. Includes keys with a TTL or a lease.
     fn list_unrecorded_keys(&self, scope: &KeyScope, after: u64, until: u64) -> Vec<String>;
 
+    /// Does the same search as [`Self::list_unrecorded_keys`], but compares only permanent values.
+    fn has_unrecorded_permanent_change(&self, scope: &KeyScope, after: u64, until: u64) -> bool;
+
     /// Returns whether a change that the history has dropped may have removed a key in `scope` since
     /// index `after`. This can be true without such a removal, so it is no proof of a write.
     fn may_have_dropped_removal(&self, scope: &KeyScope, after: u64) -> bool;
@@ -60,6 +63,8 @@ pub struct KeyChange {
     /// The ID of the earlier change that this change undoes.
     pub undoes: Option<u64>,
     pub keys: BTreeMap<String, ValueChange>,
+    /// A digest of the names of the keys, which the repeated changes of a busy key share.
+    pub keys_digest: Option<u64>,
 }
 
 /// The digests of a key's value before and after a change. `None` means that the key did not exist.

@@ -18,26 +18,27 @@ pub(super) fn has_unrecorded_change(
         .any(|key| !is_announcement(state, key.trim_start_matches('/')))
 }
 
-/// Returns whether `scope` may have changed between the indexes `after` and `until` in a way that the
-/// history does not show. No recorded change can then be blamed for a failure.
-pub(super) fn may_have_unknown_change(
-    state: &FleetState,
-    history: &dyn ChangeHistory,
-    scope: &KeyScope,
-    after: u64,
-    until: u64,
-) -> bool {
-    history.has_untracked_change(scope, after)
-        || has_unrecorded_change(state, history, scope, after, until)
-        || history.may_have_dropped_removal(scope, after)
-}
-
 /// Returns whether `key` is below `services/`, or belongs to a service that a trusted host announces.
 fn is_announcement(state: &FleetState, key: &str) -> bool {
     key.starts_with("services/")
         || state.list_instances().any(|(host, known, instance)| {
             !instance.is_unproven && is_same_service(known, host, key)
         })
+}
+
+/// Returns whether a permanent key in `scope` may have changed between the indexes `after` and `until`
+/// in a way that the history does not show. No recorded change can then be blamed for a failure.
+///
+/// An expiring key never counts. It states a fact, which no undo could take back.
+pub(super) fn may_have_unknown_change(
+    history: &dyn ChangeHistory,
+    scope: &KeyScope,
+    after: u64,
+    until: u64,
+) -> bool {
+    history.has_untracked_change(scope, after)
+        || history.has_unrecorded_permanent_change(scope, after, until)
+        || history.may_have_dropped_removal(scope, after)
 }
 
 /// Splits `changes`, which begin with the newest, into those that still stand and pairs of a change

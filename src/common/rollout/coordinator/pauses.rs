@@ -113,9 +113,9 @@ pub(super) fn note_untracked_changes(state: &mut FleetState, history: &dyn Chang
                 .values()
                 .map(|participant| participant.hook.scope(group)),
         );
-        let has_unlisted_write = scopes.iter().any(|scope| {
-            may_have_unknown_change(state, history, scope, undo.applied_after, u64::MAX)
-        });
+        let has_unlisted_write = scopes
+            .iter()
+            .any(|scope| may_have_unknown_change(history, scope, undo.applied_after, u64::MAX));
         if has_unlisted_write {
             state.rollouts[group].pause = Some(Pause {
                 undo: None,

@@ -65,6 +65,10 @@ impl ChangeHistory for KeyLog {
         changed.into_keys().collect()
     }
 
+    fn has_unrecorded_permanent_change(&self, _: &KeyScope, _: u64, _: u64) -> bool {
+        false
+    }
+
     fn may_have_dropped_removal(&self, _: &KeyScope, _: u64) -> bool {
         false
     }

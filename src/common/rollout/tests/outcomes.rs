@@ -472,14 +472,10 @@ fn a_change_is_stuck_at_the_last_instance_unless_it_has_caused_the_loss() {
 }
 
 #[test]
-fn a_temporary_key_that_the_failed_host_has_read_is_a_suspect_unless_it_is_an_announcement() {
+fn an_expiring_key_is_no_suspect() {
     let flag = format!("{}/flag", group("app").key);
 
-    for (key, index, is_undone) in [
-        (&*flag, 2, false),
-        (&*flag, 4, true),
-        ("/services/db/c", 2, true),
-    ] {
+    for (key, index) in [(&*flag, 2), (&*flag, 4), ("/services/db/c", 2)] {
         let mut site = Site::new("a b");
         site.facts.keys.push("/services/db".to_owned());
         site.history.temporary.insert(key.to_owned(), index);
@@ -487,7 +483,7 @@ fn a_temporary_key_that_the_failed_host_has_read_is_a_suspect_unless_it_is_an_an
 
         site.fail("a", 3, Phase::RolledBack);
         assert_eq!(site.outcome(change), "failed");
-        assert_eq!(site.undone.contains(&change), is_undone, "{key} {index}");
+        assert!(site.undone.contains(&change), "{key} {index}");
     }
 }
 

@@ -1,7 +1,8 @@
 //! Words the part of a verdict that says which values are in force, and on which hosts. This module does no I/O.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use oxetcd_base::util::plural::join_names;
 use oxetcd_fleet::history::HistoryEntry;
 use oxetcd_fleet::rollout::{HookResult, HookStage};
 
@@ -66,6 +67,24 @@ pub(crate) fn count_hosts(hosts: &BTreeMap<&str, bool>) -> String {
         (_, total) if count == total => format!("all {total} hosts"),
         (_, total) => format!("{count} of {total} hosts"),
     }
+}
+
+/// Returns a sentence that names the hosts on which a file has changed, if some other host is known
+/// to have kept all its files.
+pub(super) fn name_altered_hosts(results: &[HookResult]) -> Option<String> {
+    let applied = || {
+        results
+            .iter()
+            .filter(|hook| hook.stage == HookStage::Applied)
+    };
+    let altered = applied().filter(|hook| hook.changed != Some(false));
+    let altered = BTreeSet::from_iter(altered.map(|hook| hook.host.as_str()));
+
+    if altered.is_empty() || applied().all(|hook| altered.contains(hook.host.as_str())) {
+        return None;
+    }
+    let hosts = to_line(&join_names(altered));
+    Some(format!("Files have changed only on {hosts}."))
 }
 
 /// Says why a change that has succeeded proves nothing about its values, if no host has tried them.
@@ -158,6 +177,19 @@ mod tests {
             let clause = describe_restored_value(&undo, false);
             assert_eq!(clause.as_deref(), Some(expected));
         }
+    }
+
+    #[test]
+    fn the_altered_hosts_are_named_unless_they_are_all() {
+        let mut results = parse("n1:applied n2:applied n2:applied n3:silent");
+        assert_eq!(name_altered_hosts(&results), None);
+
+        results[1].changed = Some(false);
+        assert_eq!(name_altered_hosts(&results), None);
+
+        results[2].changed = Some(false);
+        let sentence = name_altered_hosts(&results);
+        assert_eq!(sentence.as_deref(), Some("Files have changed only on n1."));
     }
 
     #[test]

@@ -8,7 +8,8 @@ use oxetcd_rollout::verdict::find_decisive_change;
 
 use super::ChangeWait;
 use super::in_force::{
-    describe_new_value, describe_restored_value, find_lack_of_trial, name_applying_hosts,
+    describe_new_value, describe_restored_value, find_lack_of_trial, name_altered_hosts,
+    name_applying_hosts,
 };
 use super::verb::Verb;
 use crate::Exit;
@@ -47,9 +48,15 @@ impl ChangeWait<'_> {
             );
         }
 
+        // A site lists the unchanged hosts in a table of its own.
+        let altered = match name_altered_hosts(&results) {
+            Some(sentence) if !self.hooks.is_site => format!(" {sentence}"),
+            Some(_) | None => String::new(),
+        };
+
         if self.verb == Verb::Undo {
             let values = self.describe_restored(id).await;
-            return format!("Change {id} succeeded. {values} on {hosts}.");
+            return format!("Change {id} succeeded. {values} on {hosts}.{altered}");
         }
         if let Some(lack) = find_lack_of_trial(&results) {
             return format!("Change {id} is stored, but {lack}.");
@@ -60,7 +67,7 @@ impl ChangeWait<'_> {
             );
         }
         format!(
-            "Change {id} succeeded. {} on {hosts}.",
+            "Change {id} succeeded. {} on {hosts}.{altered}",
             self.describe_values()
         )
     }

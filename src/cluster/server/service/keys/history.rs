@@ -28,7 +28,7 @@ use oxetcd_system::net::tls::Connector;
 use crate::service::Service;
 use crate::service::rollouts::observations::observe_hooks;
 use crate::service::rollouts::rollout_rights::{has_keys_below, may_follow, may_use_key};
-use crate::service::views::outcomes::add_exceptions;
+use crate::service::views::outcomes::{add_exceptions, add_failures};
 
 /// The maximum number of times that a command is proposed to Raft. The store can change while a
 /// proposal is in flight, so even a validated command may be refused and need another attempt.
@@ -62,7 +62,10 @@ impl Service {
         hides_v2: bool,
     ) -> Result<HistoryPage, HistoryFailure> {
         self.search(move |store| {
-            let page = store.read_history(&caller, &query, hides_v2);
+            let mut page = store.read_history(&caller, &query, hides_v2);
+            if query.id.is_some() {
+                add_failures(store, &caller, &mut page);
+            }
             Ok(add_exceptions(store, page))
         })
         .await

@@ -211,7 +211,7 @@ pub(in crate::service) fn may_read_value(
 }
 
 /// Returns whether the caller has `permission` for all keys below `key`.
-fn may_use_below(
+pub(super) fn may_use_below(
     store: &Store,
     caller: &Principal,
     permission: Permission,

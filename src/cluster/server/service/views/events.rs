@@ -9,14 +9,16 @@ use tokio::time::{Instant, timeout, timeout_at};
 use oxetcd_base::access::Principal;
 use oxetcd_base::access::ranges::Permission;
 use oxetcd_base::api::Api;
+use oxetcd_fleet::change_details::{EventEnd, EventStatus};
 use oxetcd_fleet::report::events::{
     EventProgress, EventQuery, EventResult, EventResults, EventRun, EventState, Withholding,
+    WriteSpan,
 };
 use oxetcd_fleet::report::table::HeardReport;
 use oxetcd_fleet::report::{DEAD, Item, NOT_RUNNING};
 use oxetcd_fleet::rollout::KeyScope;
 use oxetcd_lifecycle::membership::reports::Reports;
-use oxetcd_store::Store;
+use oxetcd_store::{Store, WholeChange};
 
 use super::output_rights::{OutputReader, OutputSource, to_group};
 use crate::service::Service;
@@ -73,13 +75,7 @@ impl Service {
             .retain(|prefix| may_follow(&store, caller, api, prefix));
 
         let mut results = loop {
-            let survey = Survey {
-                store: &store,
-                reader,
-                query: &query,
-                heard: reports.list_heard(),
-                can_judge_silence: reports.can_judge_silence(),
-            };
+            let survey = Survey::new(&store, reader, &query, reports);
             let lacks_reports = reports.may_lack_hosts(&store);
             let is_incomplete = lacks_reports && query.write.is_some();
 
@@ -94,44 +90,75 @@ impl Service {
             let _ = timeout_at(deadline, changes.changed()).await;
         };
 
-        if let Some(write) = query.write {
-            Box::pin(self.withhold_unawaited(&mut results.hooks, api, write.index)).await;
+        if let Some(write) = query.write
+            && !results.hooks.is_empty()
+        {
+            let change = Box::pin(self.find_awaited_change(api, write.index)).await;
+            withhold_unawaited(&mut results.hooks, change.as_ref());
+
+            if let Some(change) = change {
+                // Take the keys from the change, so that a caller cannot record the result for a part of them.
+                query.keys.clone_from(&change.keys);
+                query.write = Some(WriteSpan {
+                    after: change.since,
+                    index: write.index,
+                });
+                let statuses = Survey::new(&store, reader, &query, reports).list_statuses();
+                Box::pin(self.record_statuses(&change, statuses)).await;
+            }
         }
         results
     }
 
-    /// Withholds the output of the successful runs for plain writes, for which nobody has waited. A host
-    /// reports these too, and a reader could otherwise collect them.
-    ///
-    /// The output for a repeated value stays, because a wait repeats a value with a plain write.
-    async fn withhold_unawaited(&self, hooks: &mut [EventResult], api: Api, index: u64) {
-        let mut runs = Vec::new();
-        for run in hooks.iter_mut().flat_map(|hook| &mut hook.runs) {
-            if run.failure.is_none() && !run.is_repetition && !run.output.is_empty() {
-                runs.push(run);
-            }
-        }
-        if runs.is_empty() {
-            return;
-        }
-
+    /// Returns the change that has ended at `index`, unless that was a plain write.
+    async fn find_awaited_change(&self, api: Api, index: u64) -> Option<WholeChange> {
         // A host can learn of the write before this member has applied it.
         let is_behind = self.applied().store.position_in(api) < index;
         if is_behind {
             let _ = timeout(WAIT_MAX, self.read_latest()).await;
         }
 
-        let search = self.search(move |store| Ok(store.find_whole_start(api, index)));
-        let start = search.await.ok().flatten();
-        for run in runs {
-            if start.is_none_or(|start| run.index <= start) {
-                run.withhold(Withholding::OnHost);
-            }
+        let search = self.search(move |store| Ok(store.find_whole_change(api, index)));
+        search.await.ok().flatten()
+    }
+
+    /// Adds the hosts' results to the record of `change`. The client gets its response even without a leader.
+    async fn record_statuses(&self, change: &WholeChange, statuses: Vec<EventStatus>) {
+        if let Some(entry) = change.encode_statuses(statuses) {
+            let _ = timeout(WAIT_MAX, self.handle.write_encoded(entry)).await;
         }
     }
 }
 
-impl Survey<'_> {
+/// Withholds the output of the successful runs for plain writes, for which nobody has waited. A host
+/// reports these too, and a reader could otherwise collect them.
+///
+/// The output for a repeated value stays, because a wait repeats a value with a plain write.
+fn withhold_unawaited(hooks: &mut [EventResult], awaited: Option<&WholeChange>) {
+    for run in hooks.iter_mut().flat_map(|hook| &mut hook.runs) {
+        let is_unawaited = awaited.is_none_or(|change| run.index <= change.since);
+        if is_unawaited && run.failure.is_none() && !run.is_repetition {
+            run.withhold(Withholding::OnHost);
+        }
+    }
+}
+
+impl<'a> Survey<'a> {
+    fn new(
+        store: &'a Store,
+        reader: OutputReader<'a>,
+        query: &'a EventQuery,
+        reports: &Reports,
+    ) -> Self {
+        Self {
+            store,
+            reader,
+            query,
+            heard: reports.list_heard(),
+            can_judge_silence: reports.can_judge_silence(),
+        }
+    }
+
     fn list_hooks(&self) -> impl Iterator<Item = HostHook<'_>> {
         select_trusted(self.store, &self.heard).flat_map(|(heard, sender)| {
             let items = heard.report.items.hooks.iter();
@@ -184,6 +211,26 @@ impl Survey<'_> {
             })
         };
         self.list_hooks().filter_map(to_result).collect()
+    }
+
+    /// Lists the results as the history keeps them, without the hooks that were installed after the write.
+    fn list_statuses(&self) -> Vec<EventStatus> {
+        let mut results = self.list_results();
+        results.retain(|hook| hook.state != EventState::Unknown);
+
+        let to_status = |hook: EventResult| EventStatus {
+            result: if hook.state == EventState::Succeeded {
+                EventEnd::Succeeded
+            } else if hook.state == EventState::Failed {
+                EventEnd::Failed
+            } else {
+                EventEnd::NoResult
+            },
+            failure: (hook.runs.into_iter().find_map(|run| run.failure)).unwrap_or_default(),
+            host: hook.host,
+            hook: hook.hook,
+        };
+        results.into_iter().map(to_status).collect()
     }
 
     /// Lists the written keys that reach a hook: those in its `scope` that its host may read.

@@ -403,6 +403,22 @@ pub(in crate::service) fn add_exceptions(store: &Store, mut page: HistoryPage) -
     page
 }
 
+/// Adds to each change in `page` the hooks that have failed with it.
+pub(in crate::service) fn add_failures(store: &Store, caller: &Principal, page: &mut HistoryPage) {
+    for change in &mut page.changes {
+        let Some(record) = store.records().state().changes.get(&change.id) else {
+            continue;
+        };
+        change.failures = record.list_failures().cloned().collect();
+
+        if !may_read_drains(store, caller) {
+            let hooks = change.failures.iter_mut();
+            let reasons = hooks.filter_map(|hook| hook.reason.as_mut());
+            mask_instances(store, caller, reasons.collect());
+        }
+    }
+}
+
 pub(super) fn find_exceptions(store: &Store, id: u64) -> Vec<String> {
     let record = store.records().state().changes.get(&id);
     record.map_or_else(Vec::new, |record| list_exceptions(id, record))

@@ -16,6 +16,9 @@ pub struct ChangeRecord {
     /// Whether the change came from an ordinary write, rather than from an `apply` or an undo
     /// (manual or automatic).
     pub is_write: bool,
+    /// The digest of the names of the keys, if the change is an ordinary write.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keys_digest: Option<u64>,
     pub undo_on_failure: bool,
     /// The host that tries the change before the other healthy hosts.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -108,6 +111,16 @@ impl ChangeRecord {
         self.was_restored = true;
         self.since = self.since.max(last_lost);
         self.exposed.clear();
+    }
+
+    /// Lists the hooks that have failed with this change, or could not try it.
+    pub fn list_failures(&self) -> impl Iterator<Item = &HookResult> {
+        self.exceptions.iter().filter(|result| {
+            matches!(
+                result.stage,
+                HookStage::Failed | HookStage::RollingBack | HookStage::Unable
+            )
+        })
     }
 
     pub fn covers(&self, group: &Group) -> bool {

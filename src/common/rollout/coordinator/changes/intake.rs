@@ -7,7 +7,7 @@ use oxetcd_fleet::rollout::history::{ChangeHistory, KeyChange};
 use oxetcd_fleet::rollout::state::{ChangeRecord, FleetState, Participant, Replacement};
 
 use super::hooks::FleetHooks;
-use super::retention::{WRITES_MAX, drop_old_records};
+use super::retention::{drop_old_records, select_writes};
 use super::sources::may_lack_loads;
 use super::trials;
 use super::unreported::covers_unreported;
@@ -37,11 +37,7 @@ pub(in crate::coordinator) fn take_new_changes(
     };
     state.last_change = newest.id;
 
-    let oldest_kept_write = new
-        .iter()
-        .filter(|change| change.is_write)
-        .nth(WRITES_MAX - 1)
-        .map_or(0, |change| change.id);
+    let kept_writes = select_writes(&new);
     let mut in_progress: BTreeMap<u64, KeyChange> = before
         .list_changes_in_progress()
         .filter_map(|(&id, _)| Some((id, observed.history.find_change(id)?)))
@@ -56,7 +52,7 @@ pub(in crate::coordinator) fn take_new_changes(
         }
         pauses::note_change(state, observed.history, &change);
 
-        let is_displaced = change.is_write && change.id < oldest_kept_write;
+        let is_displaced = change.is_write && !kept_writes.contains(&change.id);
         let predates_fleet =
             before.last_change == 0 && change.time + FIRST_CHANGE_AGE_MAX < observed.unix_time;
         if change.is_legacy || is_displaced || predates_fleet {
@@ -66,6 +62,11 @@ pub(in crate::coordinator) fn take_new_changes(
         let record = ChangeRecord {
             since: change.since,
             is_write: change.is_write,
+            keys_digest: if change.is_write {
+                change.keys_digest
+            } else {
+                None
+            },
             undo_on_failure: change.undo_on_failure,
             undoes: change.undoes,
             first: change.first.clone(),

@@ -16,11 +16,13 @@
 //! - `suspects` lists the possible causes of a failure.
 //! - `victims` finds the services that another hook of the change has broken.
 //! - `verdict` decides the outcome.
+//! - `aftermath` adds the rollbacks and failures that follow the outcome.
 //! - `open` lists the changes that a guarded change must wait for.
 //! - `progress` answers the queries of waiting clients.
 //! - `effects` adds to those answers what each host has done.
 //! - `order` decides which hooks of a change wait for each other.
 
+mod aftermath;
 mod baseline;
 mod departure;
 mod effects;
@@ -41,7 +43,6 @@ mod unreported;
 mod verdict;
 mod victims;
 
-use oxetcd_fleet::rollout::Phase;
 use oxetcd_fleet::rollout::state::FleetState;
 
 pub use self::departure::Departure;
@@ -115,24 +116,6 @@ pub(super) fn observe(
         baseline::advance(state, observed.hook_reports);
     }
 
-    note_rollbacks(state, &before);
+    aftermath::observe(state, fleet);
     undo
-}
-
-/// Updates the hook results of finished changes that still show a host as `RollingBack`. This is
-/// needed because a change's outcome can be recorded before the rollback ends.
-fn note_rollbacks(state: &mut FleetState, before: &FleetState) {
-    for (id, change) in &before.changes {
-        for (position, result) in change.exceptions.iter().enumerate() {
-            if result.phase != Some(Phase::RollingBack) {
-                continue;
-            }
-
-            let participant = before.participant(&result.host, &result.group);
-            let phase = participant.map(|participant| participant.phase());
-            if phase != result.phase {
-                state.changes[id].exceptions[position].phase = phase;
-            }
-        }
-    }
 }

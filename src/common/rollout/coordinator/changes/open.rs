@@ -13,7 +13,6 @@ use oxetcd_fleet::rollout::{
 
 use super::hooks::FleetHooks;
 use crate::coordinator::Queue;
-use crate::coordinator::history::has_unrecorded_change;
 
 /// The hooks that a planned change affects.
 struct AffectedHooks<'a> {
@@ -79,7 +78,7 @@ impl<'a> FleetHooks<'a> {
         open
     }
 
-    /// Returns the write of an untracked key that the hooks of `query` are still applying, unless
+    /// Returns the unrecorded write that the hooks of `query` are still applying, unless
     /// that needs an operator. Such a write would be a second suspect too.
     pub fn find_unrecorded_write(
         self,
@@ -100,7 +99,7 @@ impl<'a> FleetHooks<'a> {
             let search = searches.entry((hook.scope(), applied));
             let lacks_write = *search.or_insert_with_key(|(scope, _)| {
                 history.has_untracked_change(scope, applied)
-                    && has_unrecorded_change(self.state, history, scope, applied, u64::MAX)
+                    && history.has_unrecorded_permanent_change(scope, applied, u64::MAX)
             });
 
             let result = hook.rate(applied);

@@ -1,12 +1,17 @@
 //! Limits the number of `ChangeRecord`s. Each class of records has its own limit, so that a burst of
 //! other changes neither cancels an automatic undo, nor takes an outcome from a waiting client.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use oxetcd_fleet::rollout::history::KeyChange;
 use oxetcd_fleet::rollout::state::{ChangeRecord, FleetState};
 
-/// The maximum number of records of ordinary writes.
-pub(super) const WRITES_MAX: usize = 64;
+/// The maximum number of records of ordinary writes, and that of such writes that have failed on a host.
+const WRITES_MAX: usize = 128;
+
+/// The share of the writes of the same keys in each of those limits. A busy key thus displaces its
+/// own outcomes, and not those of other keys.
+const REPETITIONS_MAX: usize = 16;
 
 /// The maximum number of records in each of the other classes.
 const APPLIES_MAX: usize = 256;
@@ -14,6 +19,7 @@ const APPLIES_MAX: usize = 256;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum RecordClass {
     Write,
+    FailedWrite,
     /// An undo, or an apply that is undone if it fails.
     Guarded,
     OpenApply,
@@ -22,7 +28,9 @@ enum RecordClass {
 
 impl RecordClass {
     fn of(record: &ChangeRecord) -> Self {
-        if record.is_write {
+        if record.is_write && record.list_failures().next().is_some() {
+            Self::FailedWrite
+        } else if record.is_write {
             Self::Write
         } else if record.undo_on_failure || record.undoes.is_some() {
             Self::Guarded
@@ -34,12 +42,52 @@ impl RecordClass {
     }
 
     fn limit(self) -> usize {
-        if self == Self::Write {
+        if matches!(self, Self::Write | Self::FailedWrite) {
             WRITES_MAX
         } else {
             APPLIES_MAX
         }
     }
+}
+
+/// The room that is left in one class, while its records are admitted in the order of their value.
+struct Allowance {
+    left: usize,
+    /// The number of admitted records, by the digest of their keys.
+    repetitions: BTreeMap<u64, usize>,
+}
+
+impl Allowance {
+    fn of(class: RecordClass) -> Self {
+        Self {
+            left: class.limit(),
+            repetitions: BTreeMap::new(),
+        }
+    }
+
+    fn admit(&mut self, keys_digest: Option<u64>) -> bool {
+        if self.left == 0 {
+            return false;
+        }
+
+        if let Some(digest) = keys_digest {
+            let count = self.repetitions.entry(digest).or_default();
+            if *count == REPETITIONS_MAX {
+                return false;
+            }
+            *count += 1;
+        }
+        self.left -= 1;
+        true
+    }
+}
+
+/// Returns the IDs of the ordinary writes in `new`, which begins with the newest, that fit within the limits.
+pub(super) fn select_writes(new: &[KeyChange]) -> BTreeSet<u64> {
+    let mut allowance = Allowance::of(RecordClass::Write);
+    let writes = new.iter().filter(|change| change.is_write);
+    let admitted = writes.filter(|change| allowance.admit(change.keys_digest));
+    admitted.map(|change| change.id).collect()
 }
 
 /// Evicts the records beyond the limit of their class, in this order:
@@ -53,13 +101,16 @@ pub(super) fn drop_old_records(state: &mut FleetState) {
         let is_open = record.is_in_progress();
         let is_current = is_open && record.replacement.is_none();
         let ranks = classes.entry(RecordClass::of(record)).or_default();
-        ranks.push((is_open, is_current, record.ended_at, id));
+        ranks.push((is_open, is_current, record.ended_at, id, record.keys_digest));
     }
 
     for (class, mut ranks) in classes {
         ranks.sort_unstable();
-        for (.., id) in ranks.iter().rev().skip(class.limit()) {
-            state.changes.remove(id);
+        let mut allowance = Allowance::of(class);
+        for (.., id, keys_digest) in ranks.into_iter().rev() {
+            if !allowance.admit(keys_digest) {
+                state.changes.remove(&id);
+            }
         }
     }
 }
@@ -91,6 +142,25 @@ mod tests {
             undo_on_failure: true,
             ..record
         }
+    }
+
+    #[test]
+    fn a_busy_key_displaces_only_its_own_outcomes() {
+        let write = |keys_digest, id| ChangeRecord {
+            is_write: true,
+            keys_digest: Some(keys_digest),
+            ..ended(id)
+        };
+
+        let mut state = FleetState::default();
+        state.changes.insert(1, write(7, 1));
+        for id in 2..1000 {
+            state.changes.insert(id, write(8, id));
+        }
+
+        drop_old_records(&mut state);
+        let expected = Vec::from_iter([1].into_iter().chain(984..1000));
+        assert_eq!(Vec::from_iter(state.changes.keys().copied()), expected);
     }
 
     #[test]

@@ -213,7 +213,7 @@ impl<'a> Incident<'a> {
                 keys: vec![key.clone()],
                 ..self.scope
             };
-            if may_have_unknown_change(state, history, &part, baseline, self.index) {
+            if may_have_unknown_change(history, &part, baseline, self.index) {
                 suspects.push(Suspect::UntrackedKey { key: key.clone() });
             }
         }

@@ -26,6 +26,7 @@ use oxetcd_system::host::log_limit::RepeatFilter;
 
 use super::entries::to_entries;
 use super::hook_cache::HookCache;
+use super::watched_keys::WatchKeeper;
 use crate::service::rollouts::observations::observe_fleet;
 use crate::service::rollouts::reboot_lock::holds_reboot_lock;
 use crate::service::unix_time;
@@ -109,6 +110,7 @@ impl LeaderCoordinator {
         let mut gathering_due = next_tick(BUSY_TICK_INTERVAL);
         let mut last_term = None;
         let mut pace = Pace::default();
+        let mut watch_keeper = WatchKeeper::default();
 
         loop {
             // Wake up early when a host's report changes, because the change may allow the next
@@ -132,6 +134,11 @@ impl LeaderCoordinator {
                 self.gather_reports().await;
             }
 
+            if term != last_term {
+                watch_keeper = WatchKeeper::default();
+            }
+            self.update_watched_keys(&mut watch_keeper).await;
+
             tick_due = next_tick(IDLE_TICK_INTERVAL);
             last_term = term;
             if !self.has_fleet() {
@@ -148,6 +155,17 @@ impl LeaderCoordinator {
             }
             let hosts = self.reports.list_heard().len();
             pace.pause(to_tick_pause(hosts)).await;
+        }
+    }
+
+    async fn update_watched_keys(&self, keeper: &mut WatchKeeper) {
+        let store = self.handle.applied().store.clone();
+        let update = keeper.plan(&store, &self.reports.list_heard(), Instant::now());
+        drop(store);
+
+        // Ignore a failure, because a later tick plans the same update.
+        if let Some(update) = update {
+            let _ = self.handle.write_encoded(update.encode()).await;
         }
     }
 

@@ -4,10 +4,12 @@
 //! - `leader` runs the coordinator on the leader.
 //! - `entries` converts the coordinator's decisions into log entries.
 //! - `hook_cache` caches the hook statuses from host reports.
+//! - `watched_keys` tells the store which keys the state hooks watch.
 
 mod entries;
 mod hook_cache;
 mod leader;
+mod watched_keys;
 
 use std::sync::Arc;
 use std::time::Duration;

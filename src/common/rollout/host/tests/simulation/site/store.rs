@@ -120,6 +120,10 @@ impl ChangeHistory for Store {
         Vec::new()
     }
 
+    fn has_unrecorded_permanent_change(&self, _: &KeyScope, _: u64, _: u64) -> bool {
+        false
+    }
+
     fn may_have_dropped_removal(&self, _: &KeyScope, _: u64) -> bool {
         false
     }

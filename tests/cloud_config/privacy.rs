@@ -5,7 +5,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::Path;
 
 use crate::case::Host;
-use crate::command_line::{case, run};
+use crate::command_line::{case, run, stderr_of};
 use crate::edits::{apply, write};
 
 const HOOK: &str =
@@ -149,4 +149,20 @@ fn a_new_key_is_private_but_etcd_can_read_its_own() {
         let body = format!("write_files: [{{path: {PATH}, content: {KEY}{settings}}}]\n{more}");
         assert_access(&host, &body, PATH, expected);
     }
+}
+
+#[test]
+fn a_key_for_etcd_is_private_on_a_host_without_its_account() {
+    const PATH: &str = "/etc/etcd/client.key";
+    let body = format!("write_files: [{{path: {PATH}, content: {KEY}}}]");
+    assert_access(&Host::new(&case("")), &body, PATH, (0o600, 0, 0));
+
+    // Below `--root`, no user is created, so only a warning shows who would own the key.
+    let host = Host::new(&case(""));
+    let document = format!("#cloud-config\n{body}\nusers: [{{name: etcd}}]");
+    let warnings = stderr_of(&run(&host, &document, &[]));
+    let mut lines = warnings.lines().filter_map(|line| line.split_once(PATH));
+    assert!(lines.any(|(_, rest)| rest.contains("etcd")), "{warnings}");
+    let found = host.path(PATH).metadata().expect("a file");
+    assert_eq!(found.mode() & 0o777, 0o600);
 }

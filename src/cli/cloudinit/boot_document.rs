@@ -89,7 +89,8 @@ impl BootDocument {
     }
 }
 
-/// Returns the origin of the document that `source` names.
+/// Returns the origin of the document that `source` names. Standard input has no name by which a later
+/// document could be recognized as the same one.
 pub(super) fn find_origin(source: &Source, root: &Path) -> Origin {
     match source {
         Source::File(name) if name == "-" => Origin::Argument(name.clone()),

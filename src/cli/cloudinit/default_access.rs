@@ -8,7 +8,7 @@ use oxetcd_base::util::unit_file::list_directives;
 use oxetcd_system::config::sources::file::SYSTEM_PATH;
 
 use super::accounts::{Accounts, Id, Owner};
-use super::check::{Checked, File, MODE};
+use super::check::{Checked, File};
 use super::existing_files::{Existing, ExistingFile, Inspect};
 use super::merge::HostState;
 use super::paths::{DOCUMENT, is_credential};
@@ -78,11 +78,16 @@ fn protect_key(file: &mut File, service: &Service<'_>) {
     let is_for_group = is_root(&user) && !is_root(&group);
     file.mode = if is_for_group { 0o640 } else { 0o600 };
 
-    if service.may_read(&file.path) && !service.can_read(file.mode, &Owner { user, group }) {
-        if service.gid.is_none() {
-            // The account does not exist yet, so no narrower mode would let etcd start.
-            file.mode = MODE;
-        }
+    let owner = Owner { user, group };
+    if !service.may_read(&file.path) || service.can_read(file.mode, &owner) {
+        return;
+    }
+
+    if service.is_created && is_root(&owner.user) {
+        // The group of the new account is not known yet, so let the account own the key.
+        let user = Some(Id::Name(service.user.clone()));
+        file.owner = Some(Owner { user, ..owner });
+    } else {
         service.share(file);
     }
 }
@@ -111,6 +116,8 @@ struct Service<'a> {
     user: String,
     /// The group that the service runs with, or `None` if the host lacks its account.
     gid: Option<u32>,
+    /// Whether the host lacks the account, and the document creates it.
+    is_created: bool,
     /// The lines of its options, units and configuration files, on the host and in the document.
     settings: String,
 }
@@ -178,8 +185,10 @@ impl<'a> Service<'a> {
         };
         let lines = texts.iter().chain(&options).flat_map(|text| text.lines());
         let settings = Vec::from_iter(lines.filter(is_read_by_etcd)).join("\n");
+        let mut new_users = checked.users.iter().filter(|item| !item.exists);
         Self {
             accounts,
+            is_created: gid.is_none() && new_users.any(|item| item.name == user),
             user,
             gid,
             settings,

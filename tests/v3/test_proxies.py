@@ -367,6 +367,18 @@ def test_probes_and_backups_without_a_quorum(start_cluster, connect, programs, p
     assert "--local" in processes.read_log("refused")
 
 
+def test_a_slow_v2_request_is_logged_with_its_client(start_cluster, processes):
+    survivor, *others = start_cluster(size=3).members
+    for member in others:
+        member.kill()
+
+    def is_logged():
+        Curl(processes, survivor.client_url)("/v2/keys/a?value=1", "-X", "PUT")
+        return any("/v2/keys/a" in line and "client=127.0.0.1" in line for line in survivor.read_log().splitlines())
+
+    wait_for(is_logged, "the slow request is logged")
+
+
 def test_proxies_without_a_member_are_unhealthy(start_cluster, processes):
     cluster, worker, standby = start_with_proxies(start_cluster)
     for member in cluster.members:

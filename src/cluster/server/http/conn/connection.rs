@@ -140,7 +140,7 @@ impl Connection {
             caller::challenge(request.headers(), reply.headers_mut());
         }
         self.add_headers(request.headers(), &mut reply);
-        observed.finish(endpoint, request, &mut reply);
+        observed.finish(endpoint, &self.source, request, &mut reply);
         if reply.body().is_watch() {
             guard.set_watch();
         } else if has_unknown_coding || guard.has_unread_body() {

@@ -10,7 +10,7 @@ use tracing::{Level, trace, warn};
 use oxetcd_system::host::log_limit::RateLimit;
 
 use crate::http::reply::Reply;
-use crate::http::{ApiState, Endpoint};
+use crate::http::{ApiState, Endpoint, Source};
 
 /// A request that takes longer is logged as slow.
 pub(crate) const SLOW_REQUEST: Duration = Duration::from_secs(1);
@@ -49,7 +49,13 @@ impl Observed {
     }
 
     /// Counts the request, and logs it.
-    pub(crate) fn finish<B>(self, endpoint: &Endpoint, request: &Request<B>, reply: &mut Reply) {
+    pub(crate) fn finish<B>(
+        self,
+        endpoint: &Endpoint,
+        client: &Source,
+        request: &Request<B>,
+        reply: &mut Reply,
+    ) {
         let (took, status) = (self.started.elapsed(), reply.status());
         let is_watch = reply.body().is_watch();
         if endpoint.is_client_port() {
@@ -57,7 +63,7 @@ impl Observed {
             requests.count(request.method(), status, (!is_watch).then_some(took));
         }
         if took >= SLOW_REQUEST && !is_watch {
-            log_slow(endpoint, request, reply, took);
+            log_slow(endpoint, client, request, reply, took);
         }
         if let Some(id) = self.id {
             let (method, path, status) = (request.method(), request.uri().path(), status.as_u16());
@@ -69,7 +75,13 @@ impl Observed {
 }
 
 /// Logs a slow request with where the time went: to the cluster, and within that perhaps to the disk of this member.
-fn log_slow<B>(endpoint: &Endpoint, request: &Request<B>, reply: &Reply, took: Duration) {
+fn log_slow<B>(
+    endpoint: &Endpoint,
+    client: &Source,
+    request: &Request<B>,
+    reply: &Reply,
+    took: Duration,
+) {
     static RATE_LIMIT: RateLimit = RateLimit::new();
     let Some(suppressed) = RATE_LIMIT.allow(Instant::now()) else {
         return;
@@ -82,7 +94,7 @@ fn log_slow<B>(endpoint: &Endpoint, request: &Request<B>, reply: &Reply, took: D
     };
     let (method, path) = (request.method(), request.uri().path());
     let (status, took_ms) = (reply.status().as_u16(), took.as_millis());
-    warn!(%method, path, status, took_ms, cluster_ms, disk_ms, suppressed, "slow request");
+    warn!(%method, path, %client, status, took_ms, cluster_ms, disk_ms, suppressed, "slow request");
 }
 
 /// Returns the longest recent write to the log of a member.

@@ -34,6 +34,7 @@ ROUND_PAUSE = 1.1
 WRITE_PAUSE = 0.3
 # The limit of etcd for the operations of a transaction.
 BATCH = 128
+AWAITED = "`set --wait`, to the command; etcd's `put` and confd"
 
 
 def encode(text: str) -> str:
@@ -227,18 +228,19 @@ def format_row(title: str, ours: list[float], theirs: list[float]) -> list[str]:
     return [title, median_with_spread(ours), median_with_spread(theirs), f"{ratio:.2f}"]
 
 
-def measure(args: argparse.Namespace, rounds: int, largest: int) -> str:
+def measure(args: argparse.Namespace, rounds: int, largest: int, only: str = "") -> str:
     """Return the table. The rows and the products take turns, because the speed of a machine varies."""
     with tempfile.TemporaryDirectory(dir=args.dir) as folder, Processes(Path(folder).resolve()) as processes:
         bench = Bench(args, processes)
-        rows = {
-            f"an expiring {api} key, to the command of a file with {count:,} keys; confd": bench.add_expiring(api, count)
+        starts: dict[str, Callable[[], list[Side]]] = {
+            f"an expiring {api} key, to the command of a file with {count:,} keys; confd": partial(bench.add_expiring, api, count)
             for count in (10, largest)
             for api in ("v2", "v3")
         }
-        rows["a key, to the command of an event hook; `etcdctl watch`"] = bench.add_event()
-        rows["a plain `set`, to the command of a hook that reads one key; etcd's `put` and confd"] = bench.add_set()
-        rows["`set --wait`, to the command; etcd's `put` and confd"] = waited = bench.add_set("--wait")
+        starts["a key, to the command of an event hook; `etcdctl watch`"] = bench.add_event
+        starts["a plain `set`, to the command of a hook that reads one key; etcd's `put` and confd"] = bench.add_set
+        starts[AWAITED] = partial(bench.add_set, "--wait")
+        rows = {title: start() for title, start in starts.items() if only in title}
 
         for number in range(rounds):
             time.sleep(ROUND_PAUSE)
@@ -248,7 +250,8 @@ def measure(args: argparse.Namespace, rounds: int, largest: int) -> str:
                     time.sleep(WRITE_PAUSE)
 
     lines = [format_row(title, ours.to_command_ms, theirs.to_command_ms) for title, (ours, theirs) in rows.items()]
-    lines.append(format_row("the same, until `set --wait` has returned", waited[0].to_return_ms, waited[1].to_command_ms))
+    if waited := rows.get(AWAITED):
+        lines.append(format_row("the same, until `set --wait` has returned", waited[0].to_return_ms, waited[1].to_command_ms))
     return table(["from the start of the write; the peer", "oxetcd, ms", "the peer, ms", "× the peer"], lines)
 
 
@@ -265,9 +268,10 @@ def main() -> None:
     parser.add_argument("--dir", type=Path, default=ROOT / "target", help="folder for the data directories")
     parser.add_argument("--rounds", type=int, default=15, help="writes for each figure")
     parser.add_argument("--keys", type=int, default=10_000, help="keys in the largest file")
+    parser.add_argument("--only", default="", metavar="TEXT", help="measure only the rows whose title has this text")
     add_peers(parser)
     args = parse(parser)
-    print(measure(args, args.rounds, args.keys))
+    print(measure(args, args.rounds, args.keys, args.only))
 
 
 if __name__ == "__main__":

@@ -2,6 +2,9 @@
 #
 # For Debian, where cloud-init reads the same document and handles users, packages and files. etcd-cloudinit
 # takes only the coreos section (--sections coreos, as in the packaged unit).
+#
+# This cluster has no access control. Every host of the private network can read and write all keys, and so decides
+# what the hooks do with them. three-members.yaml has TLS and access control.
 
 hostname: etcd-a
 users:

@@ -2,6 +2,9 @@
 #
 # Hooks: files that follow the keys of the cluster, and commands that run when a key changes. Each becomes
 # /etc/etcd/hooks.d/NAME.yaml, and etcd-hooks.service runs them.
+#
+# This cluster has no access control. Every host of the private network can read and write all keys, and so decides
+# what the hooks do with them. three-members.yaml has TLS and access control.
 
 # The first hook retries until HAProxy is installed.
 packages: [haproxy]

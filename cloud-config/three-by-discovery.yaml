@@ -4,6 +4,9 @@
 # They find each other through a further host, on which you set ETCD_DISCOVERY_ADDR=ADDRESS:8087 in
 # /etc/default/etcd-discovery, and start etcd-discovery.service. Request a new URL for each cluster:
 #   curl "http://DISCOVERY-HOST:8087/new?size=3"
+#
+# This cluster has no access control. Every host of the private network can read and write all keys, and so decides
+# what the hooks do with them. three-members.yaml has TLS and access control.
 
 write_files:
   - path: /etc/credstore/etcd.cloud-config

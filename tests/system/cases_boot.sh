@@ -136,7 +136,6 @@ boot_join() {
   for name in "${@:2}"; do within 10 host_run "$name" 'etcdctl get /message | grep -x joined'; done
 }
 
-# tests/clients/tutorials runs all commands of the tutorials with the same document.
 scenario_boot_readme() {
   local settings='{"activeSize":9,"removeDelay":1800,"syncInterval":5}'
   guide h1 readme/user-data

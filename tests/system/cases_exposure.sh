@@ -21,7 +21,7 @@ has_warned() {
   host_run "$1" "journalctl -o cat -p warning _PID=\$(systemctl show -P MainPID etcd) | grep -F '$2'"
 }
 
-# The cloud-config of the README opens the member to the private network only.
+# The cloud-config of the README opens no port to other hosts, and one-machine.yaml opens them to the private network only.
 case_quick_start() {
   local port
   boot_new h1
@@ -30,6 +30,11 @@ case_quick_start() {
   install h1
   within 20 is_active h1 etcd
   guide h1 readme/user-data
+  guide h1 readme/configure >/dev/null
+  for port in 4001 7001; do
+    host_run h1 "! curl -s -m 5 http://$(host_address h1):$port/version" || fail "port $port is open"
+  done
+  host_run h1 'systemctl stop etcd; rm -rf /var/lib/etcd/* /etc/credstore/etcd.*; cat >/root/user-data.yaml' <cloud-config/one-machine.yaml
   guide h1 readme/configure >/dev/null
   host_run h1 systemctl start etcd-discovery
   guide h1 one-host/hook

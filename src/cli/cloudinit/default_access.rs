@@ -2,7 +2,7 @@
 //!
 //! A private file stays private, and a new private key is private. A file that etcd reads stays readable for etcd.
 
-use memchr::memmem;
+use oxetcd_base::secrecy::has_private_key;
 
 use oxetcd_base::util::unit_file::list_directives;
 use oxetcd_system::config::sources::file::SYSTEM_PATH;
@@ -102,12 +102,6 @@ fn is_named(id: &Id, name: &str, number: Option<u32>) -> bool {
         Id::Name(given) => given == name,
         Id::Number(given) => Some(*given) == number,
     }
-}
-
-fn has_private_key(content: &[u8]) -> bool {
-    ["PRIVATE KEY-----", "PRIVATE KEY BLOCK-----"]
-        .iter()
-        .any(|label| memmem::find(content, label.as_bytes()).is_some())
 }
 
 /// The account of `etcd.service`, and the settings that may name its files.

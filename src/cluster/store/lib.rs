@@ -56,7 +56,8 @@ pub use self::tree::{path, reserved};
 pub use self::watch::history;
 pub(crate) use apply::EXPIRE_MAX;
 pub use audit::{
-    HistoryCommand, HistoryOperation, LoggedChange, LoggedCommand, WatchUpdate, WholeChange,
+    HistoryCommand, HistoryOperation, LoggedChange, LoggedCommand, SecretValue, WatchUpdate,
+    WholeChange,
 };
 pub use command::{
     Absent, Check, Command, CommandId, Condition, FleetDecision, KeyRenewals, LogEntry, Stamped,

@@ -96,7 +96,7 @@ impl Client {
     }
 
     /// Returns whether a key is marked as secret. A server without a history has no such keys.
-    pub async fn is_secret_key(&self, api: Api, key: &str) -> Result<bool, HistoryError> {
+    pub async fn is_marked_key(&self, api: Api, key: &str) -> Result<bool, HistoryError> {
         match self
             .fetch_history(&HistoryQuery::last_change_of(api, key))
             .await

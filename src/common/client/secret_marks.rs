@@ -1,7 +1,11 @@
-//! Finds the v2 keys that are marked as secret, and removes their values from a response.
+//! Finds the v2 keys that are marked as secret, and removes all secret values from a response.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 use serde_json::Value;
+
+use oxetcd_base::secrecy::{is_covered, is_secret};
 
 use super::answer::parse;
 use super::{Answer, Client, Error, Request};
@@ -37,21 +41,16 @@ impl SecretMarks {
         }
     }
 
-    /// Returns whether a clean `key` is marked, or is below a marked prefix.
-    pub fn covers(&self, key: &str) -> bool {
-        self.marks.iter().any(|mark| {
-            let rest = key.strip_prefix(mark.as_str());
-            rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-        })
+    /// Returns whether the `value` of a clean `key` is secret.
+    pub fn is_secret(&self, key: &str, value: &[u8]) -> bool {
+        let key = key.as_bytes();
+        let is_marked = self.marks.iter().any(|mark| is_covered(key, mark));
+        is_secret(key, value, is_marked)
     }
 
     /// Replaces each secret value in the response to a listing, a write or a transaction with `"secret":true`. The
     /// results of a transaction's `get` stay.
     pub fn mask(&self, answer: &mut Answer) -> Result<(), Error> {
-        if self.marks.is_empty() {
-            return Ok(());
-        }
-
         let mut json: Value = parse(&answer.body).map_err(|_| answer.to_error())?;
         let mut count = self.mask_event(&mut json);
         if let Some(Value::Array(results)) = json.get_mut("results") {
@@ -78,7 +77,12 @@ impl SecretMarks {
             return children.iter_mut().map(|child| self.mask_node(child)).sum();
         }
 
-        let is_secret = self.covers(node["key"].as_str().unwrap_or_default());
+        let text = |field: &str| node[field].as_str().unwrap_or_default();
+        let binary = STANDARD.decode(text("valueBase64")).unwrap_or_default();
+        let values = [text("value").as_bytes(), &binary];
+        let is_secret = values
+            .iter()
+            .any(|value| self.is_secret(text("key"), value));
         if let Some(fields) = node.as_object_mut()
             && is_secret
             && (fields.remove("value").is_some() || fields.remove("valueBase64").is_some())

@@ -26,6 +26,8 @@ pub struct Secrets {
     lines: BTreeSet<String>,
     /// The spellings of each character of `lines` that may be escaped.
     spellings: BTreeMap<char, Vec<String>>,
+    /// The keys from which the texts come, as far as [`Self::add_key`] has named them.
+    keys: BTreeSet<String>,
 }
 
 impl Secrets {
@@ -49,6 +51,16 @@ impl Secrets {
         for line in &other.lines {
             self.add_text(line);
         }
+        self.keys.extend(other.keys.iter().cloned());
+    }
+
+    /// Records that the value of `key` is among the secrets.
+    pub fn add_key(&mut self, key: &str) {
+        self.keys.insert(key.to_owned());
+    }
+
+    pub fn list_keys(&self) -> Vec<String> {
+        self.keys.iter().cloned().collect()
     }
 
     pub fn is_empty(&self) -> bool {

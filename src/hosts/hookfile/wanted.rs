@@ -20,7 +20,7 @@ pub struct Rendered {
     /// The permissions of a file or a directory, or `None` to keep the present ones.
     pub mode: Option<u32>,
     pub owner: Owner,
-    /// The secrets from which the content was made. Listed only for a file without a `mode`.
+    /// The secrets from which the content was made.
     pub secrets: Vec<Secret>,
 }
 

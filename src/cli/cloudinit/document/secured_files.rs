@@ -4,6 +4,7 @@
 //! skips items that it does not understand, and a member without its CA file would accept every
 //! client.
 
+use oxetcd_base::secrecy::has_private_key;
 use oxetcd_base::util::nearest::nearest;
 use oxetcd_base::yaml::node::{Entry, Located, Node, Value};
 use oxetcd_base::yaml::report::{Report, quoted};
@@ -37,7 +38,7 @@ pub(super) fn check(root: &Node, is_applied: bool, report: &mut Report) {
         if is_of_etcd && path.is_none() && !is_applied {
             report.error(item.position.without_column(), "a file has no path");
         }
-        if is_of_etcd || is_applied && has_text(item, "PRIVATE KEY-----") {
+        if is_of_etcd || is_applied && has_key_text(item) {
             check_item(item, report);
         }
     }
@@ -201,6 +202,12 @@ fn find_intended_path(root: &Node, entry: &Entry<'_>) -> Option<String> {
     // A similar path is not a typo if the document also uses it in systemd's
     // `LoadCredential=NAME:PATH`. Detect that by searching for `:PATH`.
     (meant == given || !has_text(root, &format!(":{given}"))).then_some(meant)
+}
+
+/// Returns whether any text at or below `node` has a private key.
+fn has_key_text(node: &Node) -> bool {
+    let text = node.scalar().unwrap_or_default();
+    has_private_key(text.as_bytes()) || node.children().any(has_key_text)
 }
 
 pub(super) fn has_text(node: &Node, part: &str) -> bool {

@@ -96,7 +96,7 @@ struct HistoryArgs {
         long,
         requires = "show",
         conflicts_with = "no_values",
-        help = "Let --show also print values that were applied with `secret: true`."
+        help = "Let --show also print secret values."
     )]
     secrets: bool,
 }

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use tokio::runtime::{Builder, Runtime};
 
 use oxetcd_base::cluster::Address;
+use oxetcd_base::secrecy::has_private_key;
 use oxetcd_client::v3::is_etcd_3;
 use oxetcd_client::{
     Answer, Body, Cause, Client, Credentials, Error, Event, Refusal, Request, SecretMarks, Step,
@@ -434,7 +435,11 @@ fn print_step(step: Step<'_>) {
             } else {
                 member.url()
             };
-            stderr::line(format_args!("Curl-Example: {}", format_curl(&url, request)));
+            let mut example = format_curl(&url, request);
+            if has_private_key(example.as_bytes()) {
+                example = format_curl(&url, &mask_body(request));
+            }
+            stderr::line(format_args!("Curl-Example: {example}"));
         }
         Step::Failure(member, cause) => stderr::line(format_args!("{}: {cause}", member.url())),
     }
@@ -445,11 +450,16 @@ fn print_step_without_body(step: Step<'_>) {
     if let Step::Request(member, request) = step
         && request.body.is_some()
     {
-        let mut masked = request.clone();
-        masked.body = Some(Body::Json("***".into()));
-        print_step(Step::Request(member, &masked));
+        print_step(Step::Request(member, &mask_body(request)));
     } else {
         print_step(step);
+    }
+}
+
+fn mask_body(request: &Request) -> Request {
+    Request {
+        body: Some(Body::Json("***".into())),
+        ..request.clone()
     }
 }
 

@@ -135,7 +135,7 @@ export class KeyPanel {
   /** Draw the remaining time again, and mask a key that has become secret. */
   tick() {
     if (!this.#key) return;
-    this.#secret.update(isSecret('v2', this.#key));
+    this.#secret.update(isSecret('v2', this.#key, this.#node?.value));
     if (!this.#node) return;
     const ttl = byId('key-ttl');
     if (ttl) setText(ttl, remaining(this.#node));
@@ -167,7 +167,7 @@ export class KeyPanel {
     const node = this.#node;
     setText(byId('key-name'), this.#key);
     byId('key-name').title = this.#key;
-    this.#secret.update(isSecret('v2', this.#key));
+    this.#secret.update(isSecret('v2', this.#key, node?.value));
     const value = node?.value ?? '';
     const isJson = parseJson(value) !== undefined;
     byId('key-forms').hidden = !isJson;

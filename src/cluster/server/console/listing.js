@@ -238,7 +238,7 @@ export function remaining(node) {
 
 function toShownValue({ key, value }) {
   if (value === undefined) return '';
-  return isSecret('v2', key) ? MASK : value;
+  return isSecret('v2', key, value) ? MASK : value;
 }
 
 function flatten(nodes) {

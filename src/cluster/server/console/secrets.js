@@ -39,8 +39,14 @@ async function requestMarks() {
   }
 }
 
-/** @type {(api: 'v2' | 'v3', key: string) => boolean} */
-export const isSecret = (api, key) => marks?.[api].some((mark) => `${key}/`.startsWith(`${mark}/`)) ?? true;
+/**
+ * Returns whether a value is secret, by the rule of `secrecy.rs`.
+ *
+ * @type {(api: 'v2' | 'v3', key: string, value?: string) => boolean}
+ */
+export const isSecret = (api, key, value = '') => /^\/?secrets(?:\/|$)/u.test(key)
+  || /PRIVATE KEY(?: BLOCK)?-----/u.test(value)
+  || (marks?.[api].some((mark) => `${key}/`.startsWith(`${mark}/`)) ?? true);
 
 /** Returns whether any key is secret, or the marks are unknown. */
 export const hasSecrets = () => !marks || marks.v2.length + marks.v3.length > 0;

@@ -69,7 +69,7 @@ impl Store {
     pub(super) fn to_hook_key(&self, api: Api, key: &[u8], stored: StoredKey) -> HookKey {
         HookKey {
             distrust: self.find_distrust(api, key, &stored),
-            is_secret: self.audit.is_secret(api, key),
+            is_secret: self.is_secret(api, key, &stored.value),
             key: String::from_utf8_lossy(key).into_owned(),
             modified: stored.modified,
             value: stored.value,

@@ -135,13 +135,9 @@ impl AuditLog {
     }
 
     /// Returns whether `key`, or a prefix of it, is marked as secret.
-    pub(super) fn is_secret(&self, api: Api, key: &[u8]) -> bool {
+    pub(super) fn is_marked(&self, api: Api, key: &[u8]) -> bool {
         let secret = &self.head.prefixes[api as usize].secret;
         secret.find(&[key, b"/"].concat()).is_some()
-    }
-
-    pub(super) fn has_secret(&self, api: Api, keys: &[KeyDiff]) -> bool {
-        keys.iter().any(|diff| self.is_secret(api, &diff.key))
     }
 
     pub(super) fn prefixes_mut(&mut self, api: Api) -> &mut KnownPrefixes {

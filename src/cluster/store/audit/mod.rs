@@ -64,3 +64,4 @@ pub use command::{HistoryCommand, HistoryOperation, LoggedCommand, WatchUpdate};
 pub use event_statuses::WholeChange;
 pub(super) use log::AuditLog;
 pub use query::LoggedChange;
+pub use secrets::SecretValue;

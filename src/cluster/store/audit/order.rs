@@ -299,7 +299,7 @@ impl Store {
         }
 
         let is_full = self.audit.head.prefixes[api as usize].secret.iter().len() >= PREFIXES_MAX;
-        if is_full && !self.audit.is_secret(api, key.as_bytes()) {
+        if is_full && !self.audit.is_marked(api, key.as_bytes()) {
             return Err(refuse(
                 key,
                 &format!("at most {PREFIXES_MAX} keys and prefixes can be secret"),

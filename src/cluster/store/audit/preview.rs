@@ -29,8 +29,8 @@ impl Store {
         let sends_secret = wanted
             .keys
             .iter()
-            .any(|(key, _)| self.audit.is_secret(wanted.api, key.as_bytes()));
-        planned.is_secret = sends_secret || self.audit.has_secret(wanted.api, &planned.keys);
+            .any(|(key, value)| self.is_secret(wanted.api, key.as_bytes(), value));
+        planned.is_secret = sends_secret || self.has_secret(wanted.api, &planned.keys);
         planned.dropped_prefixes = self.list_dropped_prefixes(caller, wanted);
         planned.foreign_removals = self.list_foreign_removals(wanted, &planned.keys);
 

@@ -132,7 +132,7 @@ impl Store {
             && let Some(key) = keys[api as usize].map(str::as_bytes)
             && rights[api as usize].permits_key(Permission::Read, key)
         {
-            is_secret = Some(self.audit.is_secret(api, key));
+            is_secret = Some(self.audit.is_marked(api, key));
         }
 
         let mut secret_below = Vec::new();
@@ -244,7 +244,7 @@ impl Store {
 
     /// Converts a record to a history entry with its rollout outcome. Omits secret values unless the query asks for them.
     fn describe_record(&self, record: AuditRecord, query: &HistoryQuery) -> HistoryEntry {
-        let is_secret = self.audit.has_secret(record.api, &record.keys);
+        let is_secret = self.has_secret(record.api, &record.keys);
         let decided = self.records.state().changes.get(&record.id);
         let outcome = if record.action == Restart::ACTION {
             self.find_restart(&record.message)

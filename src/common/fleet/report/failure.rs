@@ -34,6 +34,9 @@ pub struct StepFailure {
     pub output: StepOutput,
 }
 
+/// The space for the names of the masked keys of one output. A further key counts as not masked.
+const MASKED_KEYS_BYTES_MAX: usize = 2048;
+
 /// The most removed hooks whose failures a host reports.
 pub const REMOVED_HOOKS_MAX: usize = 4;
 
@@ -103,6 +106,12 @@ pub fn bound_output(output: &mut StepOutput) {
     clean(&mut output.state, NAME_BYTES_MAX);
     keep_end(&mut output.text, OUTPUT_BYTES_MAX);
     keep_end(&mut output.journal, JOURNAL_BYTES_MAX);
+
+    let mut bytes = 0;
+    output.masked_keys.retain(|key| {
+        bytes += key.len() + 1;
+        bytes <= MASKED_KEYS_BYTES_MAX
+    });
 }
 
 pub(super) fn keep_end(text: &mut String, bytes_max: usize) {

@@ -44,7 +44,7 @@ pub use self::failure::{
     JOURNAL_BYTES_MAX, JOURNAL_HEADING, ListedFailure, REMOVED_HOOKS_MAX, RemovedHook, StepFailure,
     bound_output, split_journals,
 };
-pub use self::notices::{Drift, KeptMode, Leftover, Notices};
+pub use self::notices::{Drift, EXPOSED_SECRET, KeptMode, Leftover, Notices, rate_notice};
 pub use self::redirect::{HealthRedirect, RedirectTarget};
 pub use crate::hook_keys::HookSource;
 use crate::hook_source::SiteSource;

@@ -6,7 +6,7 @@ use std::ops::Not;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::{DETAIL_BYTES_MAX, NAME_BYTES_MAX, clean, clean_all, format_time};
+use super::{DETAIL_BYTES_MAX, Level, NAME_BYTES_MAX, clean, clean_all, format_time};
 
 /// The maximum number of warnings of a hook.
 const NOTICES_MAX: usize = 8;
@@ -26,7 +26,10 @@ const WORLD_READABLE: u32 = 0o004;
 /// the hook has not restored the file, the warning stays beyond this time.
 const DRIFT_WARNS_FOR: i64 = 24 * 3600;
 
-/// The informational warnings of one hook. They never contain key values, and do not affect any command's exit status.
+/// The words of the warning about a secret in a world-readable file whose hook sets no `mode`.
+pub const EXPOSED_SECRET: &str = "is world-readable and has the secret";
+
+/// The warnings of one hook. They never contain key values, and [`rate_notice`] says which of them fail `doctor`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Notices {
@@ -95,6 +98,15 @@ pub struct Drift {
     /// The saved copy of the edited file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy: Option<String>,
+}
+
+/// Returns the level of a line from [`Notices::describe`].
+pub fn rate_notice(line: &str) -> Level {
+    if line.contains(EXPOSED_SECRET) {
+        Level::Problem
+    } else {
+        Level::Warning
+    }
 }
 
 impl Notices {

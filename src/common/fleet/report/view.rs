@@ -421,7 +421,7 @@ impl Host {
         }
 
         for text in texts {
-            self.add_problem(Level::Warning, Check::Hook, text);
+            self.add_problem(super::rate_notice(&text), Check::Hook, text);
         }
     }
 

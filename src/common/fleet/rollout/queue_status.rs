@@ -96,6 +96,9 @@ pub struct StepOutput {
     /// Whether users with read access to the hook's keys may see this output (`show-output:
     /// readers`). If false, only root may see it.
     pub is_for_readers: bool,
+    /// The keys whose values the host has masked, because they were secret at the time of the failure.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub masked_keys: Vec<String>,
 }
 
 /// Omits the step's output, which may contain secrets, so that it cannot reach the logs.

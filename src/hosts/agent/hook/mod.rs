@@ -52,7 +52,7 @@ pub use record::writes::list_files;
 pub use render::checkout::{CheckoutError, CheckoutHook};
 pub use render::installed::{check_templates, guess_type_mistakes};
 pub use render::secrecy::SecretTemplates;
-pub use render::secret_files::{SECRETS_PREFIX, fetch_marks, is_marked, is_public_pem};
+pub use render::secret_files::{fetch_marks, is_marked, is_public_pem};
 pub use service::removal::list_leftovers;
 pub use service::set::HookSet;
 pub use service::{file_report, run_hooks, run_watch};

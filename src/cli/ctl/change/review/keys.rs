@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use oxetcd_agent::hook::read_part;
+use oxetcd_base::secrecy::is_secret;
 use oxetcd_base::util::user_file::excerpt;
 use oxetcd_fleet::report::inputs::CopySource;
 use oxetcd_hookfile::render::decode_template;
@@ -88,15 +89,17 @@ impl Checker<'_> {
         Some(tree.find(&clean(key))?.bytes()?.to_vec())
     }
 
-    /// Returns whether `key` is marked as secret, or `None` if the cluster does not tell.
-    pub(super) async fn is_secret(&mut self, key: &str) -> Option<bool> {
-        if self.proposal.is_secret && self.wanted.contains_key(key) {
+    /// Returns whether the `value` of `key` is secret, or `None` if that depends on a mark about which the cluster does
+    /// not tell.
+    pub(super) async fn is_secret(&mut self, key: &str, value: &[u8]) -> Option<bool> {
+        let gets_mark = self.proposal.is_secret && self.wanted.contains_key(key);
+        if is_secret(key.as_bytes(), value, gets_mark) {
             return Some(true);
         }
 
         if !self.secrecy.contains_key(key) {
             let api = self.proposal.wanted.api;
-            let response = Box::pin(self.client.is_secret_key(api, key)).await;
+            let response = Box::pin(self.client.is_marked_key(api, key)).await;
             self.secrecy.insert(key.to_owned(), response.ok());
         }
         self.secrecy[key]

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use oxetcd_agent::hook::{SECRETS_PREFIX, fetch_marks, is_marked, is_public_pem};
+use oxetcd_agent::hook::{fetch_marks, is_marked, is_public_pem};
 use oxetcd_client::Client;
 use oxetcd_fleet::history::{PlannedChange, WantedKeys};
 use oxetcd_fleet::hook_keys::{HookGroup, to_hook_name};
 use oxetcd_hookfile::schema::file::Hook;
-use oxetcd_template::watched::tree::{clean, is_within};
+use oxetcd_template::watched::tree::clean;
 
 use super::definitions::Definition;
 use super::finding::{Finding, Place};
@@ -112,10 +112,9 @@ impl Checker<'_> {
         }
     }
 
-    pub(super) async fn counts_as_secret(&mut self, key: &str) -> bool {
+    pub(super) async fn counts_as_secret(&mut self, key: &str, value: &[u8]) -> bool {
         // The inline template of a local hook has no key.
-        !key.is_empty()
-            && (is_within(&clean(key), SECRETS_PREFIX) || self.is_secret(key).await == Some(true))
+        !key.is_empty() && self.is_secret(key, value).await == Some(true)
     }
 
     async fn check_present_modes(&mut self, name: &str, definition: Definition, hosts: &[&str]) {
@@ -153,11 +152,8 @@ impl Checker<'_> {
             self.learn_secrecy(hook, keys).await;
         }
         for &key in sources {
-            let is_public = keys
-                .values
-                .get(key)
-                .is_some_and(|value| is_public_pem(value));
-            if is_public || !self.counts_as_secret(key).await {
+            let value = keys.values.get(key).map_or(&[][..], Vec::as_slice);
+            if is_public_pem(value) || !self.counts_as_secret(key, value).await {
                 continue;
             }
 

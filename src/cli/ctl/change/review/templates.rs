@@ -194,7 +194,13 @@ impl Checker<'_> {
 
         let value = self.find_blamed_value(message);
         let is_hidden = self.proposal.hides_values && self.is_changed(&template.key);
-        if is_hidden || self.is_secret(&template.key).await.unwrap_or(true) {
+        let text = template.text.as_deref().unwrap_or_default();
+        if is_hidden
+            || self
+                .is_secret(&template.key, text.as_bytes())
+                .await
+                .unwrap_or(true)
+        {
             finding.text = SecretTemplates(vec![template.name.clone()]).hide(message);
             if let Some(value) = &value {
                 finding.text += &format!(" (key {})", value.key);

@@ -107,13 +107,11 @@ impl Checker<'_> {
     /// Refuses a secret that serves as its own template, and has what Jinja takes for a comment.
     async fn check_comment(&mut self, hook: &CheckedHook, template: &CheckedTemplate) {
         let key = &template.key;
-        let has_comment = template
-            .text
-            .as_ref()
-            .is_some_and(|text| text.contains("{#"));
+        let source = template.text.as_deref().unwrap_or_default();
+        let has_comment = source.contains("{#");
         let is_plain_value = !template.is_inline && template.reads.tokens.is_empty();
 
-        if has_comment && is_plain_value && self.counts_as_secret(key).await {
+        if has_comment && is_plain_value && self.counts_as_secret(key, source.as_bytes()).await {
             let text = format!(
                 "the secret {key} would not arrive unchanged, because `source-key` reads it as a template; \
                  use `copy: {key}` in `files`"

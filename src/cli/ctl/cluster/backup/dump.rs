@@ -13,6 +13,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use oxetcd_base::api::Api;
+use oxetcd_base::secrecy::is_covered;
 use oxetcd_base::util::lossy::lossy;
 use oxetcd_client::Node;
 use oxetcd_lifecycle::backup::Backup;
@@ -90,13 +91,8 @@ impl Marks {
     }
 
     pub(super) fn covers(&self, api: Api, key: &[u8]) -> bool {
-        self.of(api).iter().any(|mark| is_marked(key, mark))
+        self.of(api).iter().any(|mark| is_covered(key, mark))
     }
-}
-
-/// Returns whether `key` is `mark`, or is below it.
-pub(super) fn is_marked(key: &[u8], mark: &str) -> bool {
-    matches!(key.strip_prefix(mark.as_bytes()), Some([] | [b'/', ..]))
 }
 
 /// A file or a directory.

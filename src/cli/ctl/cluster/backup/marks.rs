@@ -1,10 +1,11 @@
 //! The marks of secret keys, which `export` saves and `import` sets again.
 
 use oxetcd_base::api::Api;
+use oxetcd_base::secrecy::is_covered;
 use oxetcd_base::util::plural::counted;
 use oxetcd_system::host::stderr;
 
-use super::dump::{Dump, Marks, is_marked};
+use super::dump::{Dump, Marks};
 use crate::Exit;
 use crate::frame::secret_write::mark_secret;
 use crate::frame::session::Session;
@@ -25,7 +26,7 @@ pub(super) async fn fetch(session: &Session) -> Result<Option<Marks>, Exit> {
 pub(super) async fn add_to(session: &Session, dump: &mut Dump) -> Result<(), Exit> {
     let mut marks = fetch(session).await?.unwrap_or_default();
     for (api, list) in [(Api::V2, &mut marks.v2), (Api::V3, &mut marks.v3)] {
-        list.retain(|mark| list_keys(dump, api).any(|key| is_marked(key, mark)));
+        list.retain(|mark| list_keys(dump, api).any(|key| is_covered(key, mark)));
     }
     dump.secrets = marks;
     Ok(())
@@ -45,7 +46,7 @@ pub(super) async fn restore(session: &Session, dump: &Dump) -> Result<(), Exit> 
     let mut unmarked = 0;
     for api in [Api::V2, Api::V3] {
         for mark in dump.secrets.of(api) {
-            let is_missing = |key: &&[u8]| is_marked(key, mark) && !present.covers(api, key);
+            let is_missing = |key: &&[u8]| is_covered(key, mark) && !present.covers(api, key);
             let keys: Vec<_> = list_keys(dump, api).filter(is_missing).collect();
             if keys.is_empty() || session.client.mark_secret(api, mark).await.is_ok() {
                 continue;

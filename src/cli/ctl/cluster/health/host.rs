@@ -7,6 +7,7 @@ use std::path::Path;
 use oxetcd_agent::backups::BackupStatus;
 use oxetcd_agent::hook::list_leftovers;
 use oxetcd_agent::hook::status::{self, Condition, HookStatus, Statuses};
+use oxetcd_fleet::report::rate_notice;
 use oxetcd_fleet::rollout::advice::format_command;
 use oxetcd_lifecycle::diagnosis::finding::{Finding, Level, finding};
 
@@ -85,7 +86,14 @@ fn diagnose_notices(state: &Path, hooks: &Statuses, hosts: &[Finding]) -> Vec<Fi
     }
     notices.extend(list_idle_files(state, hooks));
 
-    let to_finding = |notice| finding(Level::Warning, "hooks", format!("this host: {notice}"), "");
+    let to_finding = |notice: String| {
+        finding(
+            rate_notice(&notice),
+            "hooks",
+            format!("this host: {notice}"),
+            "",
+        )
+    };
     notices.into_iter().map(to_finding).collect()
 }
 

@@ -273,7 +273,9 @@ async fn run_checks(
             .await
         {
             Ok(()) => None,
-            Err(error) if is_secret => Some(format!("{error}; `secret: true` hides its output")),
+            Err(error) if is_secret => Some(format!(
+                "{error}; its output is hidden, because the hook reads a secret"
+            )),
             Err(error) => Some(error.to_string()),
         };
     }

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use oxetcd_agent::hook::{CheckoutError, CheckoutHook};
 use oxetcd_base::api::Api;
+use oxetcd_base::secrecy::is_secret;
 use oxetcd_fleet::hook_keys::{hide_details, is_hook_key, to_hook_name};
 use oxetcd_hookfile::schema::directory::HookDirectory;
 use oxetcd_hookfile::schema::file::Hook;
@@ -24,7 +25,6 @@ pub(super) struct SiteKeys(BTreeMap<(Api, String), SiteValue>);
 
 struct SiteValue {
     bytes: Vec<u8>,
-    /// Whether the keys file that sets this value has `secret: true`.
     is_secret: bool,
 }
 
@@ -49,7 +49,7 @@ impl SiteKeys {
             for (key, value) in file.values() {
                 let value = SiteValue {
                     bytes: value.to_vec(),
-                    is_secret: file.is_secret,
+                    is_secret: is_secret(key.as_bytes(), value, file.is_secret),
                 };
                 keys.0
                     .insert((file.api.unwrap_or_default(), key.to_owned()), value);
@@ -102,14 +102,14 @@ impl SiteKeys {
         warnings
     }
 
-    /// Returns whether `hook` watches a key from a keys file with `secret: true`.
+    /// Returns whether `hook` watches a key whose value is secret.
     pub(super) fn has_secret_value(&self, hook: &Hook) -> bool {
         let subjects = hook.subject().with_keys(&hook.more_keys);
         self.list_secrets(hook.api)
             .any(|key| subjects.iter().any(|subject| subject.has_key(key)))
     }
 
-    /// Returns whether `key` comes from a keys file with `secret: true`.
+    /// Returns whether the value of `key` is secret.
     pub(super) fn is_secret(&self, api: Api, key: &str) -> bool {
         self.list_secrets(api).any(|secret| secret == key)
     }

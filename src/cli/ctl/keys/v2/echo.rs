@@ -23,7 +23,10 @@ pub(super) async fn print_write(
     match answer.event() {
         Ok(event) => Ok(session.output.print_file(&answer, &event)?),
         // The cause of this error quotes the stored value.
-        Err(Error::Api(mut error)) if error.error_code == COMPARE_FAILED && marks.covers(&key) => {
+        Err(Error::Api(mut error))
+            if error.error_code == COMPARE_FAILED
+                && marks.is_secret(&key, error.cause.as_bytes()) =>
+        {
             MASK.clone_into(&mut error.cause);
             Err(Error::Api(error).into())
         }
@@ -41,7 +44,7 @@ pub(super) async fn send_write(
     let mut has_secret = false;
     if session.prints_bodies() {
         let marks = fetch_marks(session).await;
-        has_secret = keys.iter().any(|key| marks.covers(key));
+        has_secret = keys.iter().any(|key| marks.is_secret(key, b""));
     }
     let mut answer = session
         .with_secrecy(has_secret)
@@ -49,12 +52,13 @@ pub(super) async fn send_write(
         .send(request)
         .await?;
 
-    let may_have_value = answer.is_success() || answer.status == 412;
-    if !answer.is_oxetcd || !may_have_value {
-        return Ok((answer, SecretMarks::default()));
+    let mut marks = SecretMarks::default();
+    if answer.is_success() || answer.status == 412 {
+        if answer.is_oxetcd {
+            marks = fetch_marks(session).await;
+        }
+        marks.mask(&mut answer)?;
     }
-    let marks = fetch_marks(session).await;
-    marks.mask(&mut answer)?;
     Ok((answer, marks))
 }
 

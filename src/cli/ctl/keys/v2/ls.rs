@@ -115,7 +115,7 @@ impl Listing {
             && !node.dir
             && let Some(value) = exact.or(node.value.as_deref().map(str::as_bytes))
         {
-            let is_secret = self.marks.covers(&node.key);
+            let is_secret = self.marks.is_secret(&node.key, value);
             self.text.push(b'\t');
             self.text
                 .extend(if is_secret { MASK.as_bytes() } else { value });

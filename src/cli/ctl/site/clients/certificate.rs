@@ -7,6 +7,7 @@ use x509_parser::pem::parse_x509_pem;
 
 use oxetcd_base::access::hosts::KeyId;
 use oxetcd_base::cluster::join_token::P256Key;
+use oxetcd_base::secrecy::has_private_key;
 use oxetcd_base::util::user_file;
 use oxetcd_site::{Client, Diagnostic, read_certificate};
 use oxetcd_system::net::managed::read_public_key;
@@ -57,7 +58,7 @@ impl Certificate {
 
     fn parse(bytes: Vec<u8>) -> Result<Self, &'static str> {
         let text = user_file::decode(bytes).map_err(|_| INVALID)?;
-        if text.contains("PRIVATE KEY") {
+        if has_private_key(text.as_bytes()) {
             return Err(
                 "this file has a private key, which everyone who can read the site now has; keep only etcd.cert here",
             );

@@ -57,7 +57,7 @@ function describeValue(change, { diff, value, error }) {
   if (value === null) return [' does not exist.'];
 
   const key = toBytes(diff.key);
-  if (change.isSecret || (change.api === 'v3' ? isSecret('v3', key) : isSecret('v2', toDisplay(key)))) return [` is ${MASK}`];
+  if (change.isSecret || (change.api === 'v3' ? isSecret('v3', key, value) : isSecret('v2', toDisplay(key), value))) return [` is ${MASK}`];
 
   let comparison = '';
   if (diff.after !== undefined && value === toBytes(diff.after)) comparison = ', which this change has written';

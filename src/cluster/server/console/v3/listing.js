@@ -119,7 +119,7 @@ async function readKeys(place, start, shown) {
       return { key: folder, href: toHash({ list: 'keys', prefix: folder }), cells: () => cells, isFolder: true };
     }
     const { key, value, lease, modified } = first;
-    const cells = () => [toEscaped(key), isSecret('v3', key) ? MASK : toPreview(value), formatLease(lease), String(modified)];
+    const cells = () => [toEscaped(key), isSecret('v3', key, value) ? MASK : toPreview(value), formatLease(lease), String(modified)];
     return { key, href: toHash({ ...place, key, lease: 0n }), cells, read: first };
   });
   return { ...page, items };

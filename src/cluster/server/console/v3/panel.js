@@ -79,7 +79,7 @@ export class Panel {
     const lease = id ? await readLease(id, !key).catch((error) => (key ? null : Promise.reject(error))) : null;
     if (key) await readSecretMarks();
     if (request !== this.#requests) return;
-    this.#secret.update(key ? isSecret('v3', key) : false);
+    this.#secret.update(key ? isSecret('v3', key, current?.value) : false);
     const isSame = !part('key').hidden && current?.modified === this.#current?.modified;
     [this.#current, this.#lease] = [current, lease];
     setText(part('key-name'), key ? toEscaped(key) : `Lease ${formatLease(named ?? 0n)}`);
@@ -96,7 +96,7 @@ export class Panel {
 
   /** Draws the remaining time again, and masks a key that has become secret. */
   tick() {
-    if (this.#place.key) this.#secret.update(isSecret('v3', this.#place.key));
+    if (this.#place.key) this.#secret.update(isSecret('v3', this.#place.key, this.#current?.value));
     const shown = document.getElementById('v3-key-ttl');
     if (shown && this.#lease) setText(shown, remaining(this.#lease));
   }

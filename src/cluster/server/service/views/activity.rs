@@ -60,7 +60,7 @@ fn describe(
         && reader.has_permission(store, &source)
     {
         if reader.has_asked || !source.may_have_secrets() {
-            output = Some(mask_secrets(store, &group, line));
+            output = Some(mask_secrets(store, &source, line));
         } else {
             is_output_on_request = true;
         }

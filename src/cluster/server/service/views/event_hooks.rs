@@ -82,7 +82,7 @@ fn find_fault<'r>(
         fault.cause = &failure.reason;
     }
     if reader.gets_failure(store, &source) {
-        fault.output = to_text(store, source.group, &failure.output);
+        fault.output = to_text(store, &source, &failure.output, failure.index);
     }
     Some(fault)
 }

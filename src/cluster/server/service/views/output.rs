@@ -18,9 +18,14 @@ use oxetcd_fleet::rollout::{Group, ListedHalt, Overview, Request, RolloutStep};
 use oxetcd_lifecycle::membership::reports::{FailureId, Reports};
 use oxetcd_store::Store;
 
-use super::output_rights::{OutputReader, OutputSource, mask_secrets, to_group};
+use super::output_rights::{
+    OutputReader, OutputSource, mask_secrets, may_quote_replaced_secret, to_group,
+};
 use crate::service::Service;
 use crate::service::rollouts::rollout_rights::{identify_sender, to_trust};
+
+const OUTPUT_DROPPED: &str =
+    "-- the output is dropped, because it may quote the earlier value of a secret key --";
 
 const JOURNAL_WITHHELD: &str =
     "-- without access control, the journal is shown only with `show-output: readers` --";
@@ -106,7 +111,7 @@ impl Service {
                 return None;
             }
 
-            let output = to_text(&store, &group, &failure.output);
+            let output = to_text(&store, &source, &failure.output, failure.index);
             let may_read_output = reader.gets_failure(&store, &source);
             Some(ListedFailure {
                 hook: hook.clone(),
@@ -147,10 +152,6 @@ async fn add_output(
         return;
     };
 
-    let Some(text) = to_text(store, group, &output) else {
-        return;
-    };
-
     // Judge by the keys of the failed version, whose secrets an undo may have removed since.
     let mut keys = store.records().list_halt_keys(group);
     keys.push(group.key.clone());
@@ -159,6 +160,10 @@ async fn add_output(
         keys: &keys,
         is_for_readers: false,
     };
+    let Some(text) = to_text(store, &source, &output, halt.index) else {
+        return;
+    };
+
     // Anybody can have recorded an unproven halt, with the name of another site's host.
     let is_for_applier = halt.is_proven && reader.gets_failure(store, &source);
 
@@ -170,8 +175,13 @@ async fn add_output(
 }
 
 /// Returns the output of a hook's failed step, followed by the lines from the systemd journal.
-/// Returns `None` if both are empty.
-pub(super) fn to_text(store: &Store, group: &Group, output: &StepOutput) -> Option<String> {
+/// Returns `None` if both are empty. The hook has failed with the keys at `index`.
+pub(super) fn to_text(
+    store: &Store,
+    source: &OutputSource<'_>,
+    output: &StepOutput,
+    index: u64,
+) -> Option<String> {
     // Without access control, every local user of a member is an administrator. Those users may
     // not read the systemd journal, so show it only if the hook opts in with `show-output: readers`.
     let shows_journal = store.access().enabled || output.is_for_readers;
@@ -186,7 +196,10 @@ pub(super) fn to_text(store: &Store, group: &Group, output: &StepOutput) -> Opti
         (only, "") | ("", only) => only.to_owned(),
         (text, journal) => format!("{text}\n{journal}"),
     };
-    Some(mask_secrets(store, group, &text))
+    if may_quote_replaced_secret(store, source, output, index) {
+        return Some(OUTPUT_DROPPED.to_owned());
+    }
+    Some(mask_secrets(store, source, &text))
 }
 
 /// Returns the output of the failed step that caused `halt`, from the failed host's status report.

@@ -3,7 +3,8 @@
 use oxetcd_base::access::ranges::Permission;
 use oxetcd_base::access::{Need, Principal, site_layout as layout};
 use oxetcd_base::api::Api;
-use oxetcd_fleet::rollout::Group;
+use oxetcd_fleet::masking::Secrets;
+use oxetcd_fleet::rollout::{Group, StepOutput};
 use oxetcd_store::Store;
 
 use crate::service::rollouts::rollout_rights::{
@@ -86,13 +87,39 @@ pub(super) fn to_group(name: &str, api: Api, keys: &[String]) -> Group {
     Group::new(api, keys.first().map_or("", String::as_str), name)
 }
 
-/// Masks the secrets of the site of `group`, or else the secret values among its keys. A host knows only
+/// Masks the secrets of the hook's site, or else the secret values among its keys. A host knows only
 /// the secrets in the hook's own files.
-pub(super) fn mask_secrets(store: &Store, group: &Group, output: &str) -> String {
-    match group.to_site() {
-        Some(site) => store.collect_site_secrets(site).mask(output),
-        None => store
-            .collect_marked_values(group.api, &group.key)
-            .mask(output),
+pub(super) fn mask_secrets(store: &Store, source: &OutputSource<'_>, output: &str) -> String {
+    if let Some(site) = source.group.to_site() {
+        return store.collect_site_secrets(site).mask(output);
     }
+
+    let mut secrets = Secrets::default();
+    for secret in store.list_secret_values(source.group.api, source.keys) {
+        secrets.add_text(&secret.value.to_text());
+    }
+    secrets.mask(output)
+}
+
+/// Returns whether `output`, from a failure at `index`, may quote a secret that nobody can mask any more. That is so if
+/// a secret has replaced a value which the host did not mask, as when a key gets its mark together with a new value.
+pub(super) fn may_quote_replaced_secret(
+    store: &Store,
+    source: &OutputSource<'_>,
+    output: &StepOutput,
+    index: u64,
+) -> bool {
+    // The hosts of a site know all its secrets.
+    if source.group.to_site().is_some() {
+        return false;
+    }
+
+    let secrets = store.list_secret_values(source.group.api, source.keys);
+    secrets.iter().any(|secret| {
+        let is_masked = output
+            .masked_keys
+            .iter()
+            .any(|key| key.as_bytes() == &*secret.key);
+        secret.modified > index && !is_masked
+    })
 }

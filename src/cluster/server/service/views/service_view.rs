@@ -561,7 +561,7 @@ impl Survey<'_> {
                 is_for_readers: false,
             };
             if reader.gets_failure(self.store, &source) {
-                hook.output = to_text(self.store, source.group, &failure.output);
+                hook.output = to_text(self.store, &source, &failure.output, failure.index);
             }
         }
     }

@@ -22,8 +22,8 @@ fn a_mark_keeps_its_bytes_and_needs_version_7() {
         assert_eq!(site.sent[1].to_vec(), stored.to_vec());
 
         let store = image::decode(&site.to_image(), HistoryLimits::default()).expect("valid");
-        assert_eq!(store.audit.is_secret(Api::V3, b"/t/a"), is_marked);
-        assert!(!store.audit.is_secret(Api::V2, b"/t/a"));
+        assert_eq!(store.audit.is_marked(Api::V3, b"/t/a"), is_marked);
+        assert!(!store.audit.is_marked(Api::V2, b"/t/a"));
     }
 }
 
@@ -35,6 +35,6 @@ fn a_mark_outside_the_tracked_prefixes_can_be_removed() {
 
         site.order(HistoryOperation::Untrack(site.prefix(prefix)))
             .expect("untracked");
-        assert!(!site.store.audit.is_secret(api, b"/t/a"));
+        assert!(!site.store.audit.is_marked(api, b"/t/a"));
     }
 }

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use oxetcd_base::cluster::join_token::JoinToken;
 use oxetcd_base::cluster::secret::Secret;
+use oxetcd_base::secrecy::has_private_key;
 use oxetcd_base::util::nearest::nearest;
 use oxetcd_base::util::redact::{self, excerpt};
 use oxetcd_base::util::user_file::strip_comment;
@@ -234,7 +235,7 @@ pub fn find_secret(variable: &str, value: &str) -> Option<&'static str> {
         return Some("a join token");
     }
     let is_secret = variable.ends_with("_FILE")
-        && (Secret::parse_list(value).is_ok() || value.contains("PRIVATE KEY-----"));
+        && (Secret::parse_list(value).is_ok() || has_private_key(value.as_bytes()));
     (is_secret && !Path::new(value).exists()).then_some("a secret")
 }
 

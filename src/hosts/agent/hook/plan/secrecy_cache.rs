@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use oxetcd_base::api::Api;
+use oxetcd_base::secrecy::is_secret;
 use oxetcd_base::util::digest::digest;
 use oxetcd_base::util::mutex::lock;
 use oxetcd_client::Client;
@@ -27,6 +28,11 @@ impl SecrecyCache {
         key: &str,
         value: &[u8],
     ) -> bool {
+        // Ask only if the answer depends on a mark.
+        if is_secret(key.as_bytes(), value, false) {
+            return true;
+        }
+
         let version = digest([value]);
         let known = lock(&self.0).get(key).cloned();
         if let Some((known_version, is_secret)) = known
@@ -36,7 +42,7 @@ impl SecrecyCache {
         }
 
         // Without a response, hide the message this time.
-        let Ok(Ok(is_secret)) = timeout(QUERY_TIMEOUT, client.is_secret_key(api, key)).await else {
+        let Ok(Ok(is_secret)) = timeout(QUERY_TIMEOUT, client.is_marked_key(api, key)).await else {
             return true;
         };
         lock(&self.0).insert(key.to_owned(), (version, is_secret));

@@ -18,6 +18,7 @@ use nix::unistd::{getegid, geteuid};
 use serde::{Deserialize, Serialize};
 
 use oxetcd_base::util::mutex::lock;
+use oxetcd_fleet::report::EXPOSED_SECRET;
 use oxetcd_hookfile::wanted::{Content, Rendered, Secret};
 use oxetcd_system::host::atomic_file::{MODE_BITS, PRIVATE};
 
@@ -43,6 +44,23 @@ struct AccessRecord {
     #[serde(deserialize_with = "saved_file::check_format::<_, FORMAT>")]
     format: u32,
     files: Accesses,
+    /// Whether the record also lists the private keys of unmarked keys, which release 0.9.0 leaves out.
+    #[serde(
+        default,
+        rename = "privateKeys",
+        skip_serializing_if = "std::ops::Not::not"
+    )]
+    has_private_keys: bool,
+}
+
+/// The secrets that the release which has written a hook's record has looked for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Coverage {
+    /// The hook has no record.
+    Nothing,
+    /// The values that are secret because of their keys.
+    SecretKeys,
+    AllSecrets,
 }
 
 type Accesses = BTreeMap<PathBuf, Access>;
@@ -139,19 +157,31 @@ pub(crate) fn find_refusal(plan: &StatePlan, paths: &[Rendered]) -> Option<(Path
     decide(plan, &RenderRecord::peek(&plan.state), &mut paths.to_vec()).err()
 }
 
-/// Returns a warning for each world-readable file that already has a secret.
-pub(crate) fn warn_of_public_secrets(files: &[Rendered]) -> impl Iterator<Item = String> {
-    files.iter().filter_map(|file| {
-        let secret = file.secrets.first()?;
-        if !read_mode(&file.dest).is_some_and(is_public) || !is_in_place(file) {
-            return None;
+/// Returns a warning for each file without `mode` that stays world-readable, because it has its secret already.
+pub(crate) fn warn_of_public_secrets(plan: &StatePlan, files: &[Rendered]) -> Vec<String> {
+    let is_at_risk = |file: &Rendered| lacks_mode(file) && !file.secrets.is_empty();
+    if !files.iter().any(is_at_risk) {
+        return Vec::new();
+    }
+
+    // A refusal fails the hook, which needs no warning then.
+    let mut decided = files.to_vec();
+    if decide(plan, &RenderRecord::peek(&plan.state), &mut decided).is_err() {
+        return Vec::new();
+    }
+
+    let mut warnings = Vec::new();
+    for (file, decided) in files.iter().zip(decided) {
+        let mode = decided.mode.or_else(|| read_mode(&file.dest));
+        if is_at_risk(file) && mode.is_some_and(is_public) {
+            warnings.push(format!(
+                "{} {EXPOSED_SECRET} {}, so the hook will refuse its next value; {REMEDY}",
+                file.dest.display(),
+                file.secrets[0].key
+            ));
         }
-        Some(format!(
-            "{} is world-readable and has the secret {}, so the hook will refuse its next value; {REMEDY}",
-            file.dest.display(),
-            secret.key
-        ))
-    })
+    }
+    warnings
 }
 
 /// Returns whether `file` is a file whose hook leaves the mode open.
@@ -167,6 +197,14 @@ pub(crate) fn is_written(record: &RenderRecord, file: &Rendered) -> bool {
 /// Returns whether the hook has a record of its files' readers.
 pub(crate) fn is_recorded(plan: &StatePlan) -> bool {
     to_path(plan).exists()
+}
+
+pub(crate) fn read_coverage(plan: &StatePlan) -> Coverage {
+    match saved_file::peek::<AccessRecord>(&to_path(plan)) {
+        Some(record) if record.has_private_keys => Coverage::AllSecrets,
+        None if !is_recorded(plan) => Coverage::Nothing,
+        Some(_) | None => Coverage::SecretKeys,
+    }
 }
 
 /// Returns whether the world-readable `file` has had `secret` before.
@@ -255,14 +293,14 @@ fn load(plan: &StatePlan) -> Accesses {
     record.map(|record| record.files).unwrap_or_default()
 }
 
-/// Edits the record, and saves it durably if it has changed, or is required and missing.
+/// Edits the record, and saves it durably if it has changed, or is required and outdated.
 fn update(plan: &StatePlan, is_required: bool, edit: impl FnOnce(&mut Accesses)) -> io::Result<()> {
     let _updating = lock(&UPDATING);
     let before = load(plan);
     let mut files = before.clone();
     edit(&mut files);
 
-    if files == before && (!is_required || is_recorded(plan)) {
+    if files == before && (!is_required || read_coverage(plan) == Coverage::AllSecrets) {
         return Ok(());
     }
     saved_file::write(
@@ -270,6 +308,7 @@ fn update(plan: &StatePlan, is_required: bool, edit: impl FnOnce(&mut Accesses))
         &AccessRecord {
             format: FORMAT,
             files,
+            has_private_keys: true,
         },
     )
 }

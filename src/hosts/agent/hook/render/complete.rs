@@ -64,7 +64,8 @@ impl Prepared {
         {
             match Box::pin(list_secrets(plan, tree, client, marks, &self.usages, files)).await {
                 Ok(masked) => {
-                    self.warnings.extend(access::warn_of_public_secrets(files));
+                    self.warnings
+                        .extend(access::warn_of_public_secrets(plan, files));
                     self.secrets = Arc::new(masked);
                 }
                 Err(error) => self.files = Err(Arc::new(error)),

@@ -11,6 +11,7 @@ use tokio::time::timeout;
 
 use oxetcd_base::api::Api;
 use oxetcd_base::proto::RangeRequest;
+use oxetcd_base::secrecy::is_secret;
 use oxetcd_base::util::digest::digest;
 use oxetcd_base::yaml::read::read_first;
 use oxetcd_client::{Client, Get, HistoryError, RecordError};
@@ -25,11 +26,8 @@ use oxetcd_template::watched::subject::Subject;
 use oxetcd_template::watched::tree::{Tree, clean, list_enclosing};
 
 use crate::hook::plan::state::{FileSource, StatePlan};
-use crate::hook::record::access::{is_recorded, is_written, lacks_mode};
+use crate::hook::record::access::{Coverage, is_written, lacks_mode, read_coverage};
 use crate::hook::record::state_file::RenderRecord;
-
-/// The customary prefix of secrets. Its keys count as secret even without a mark.
-pub const SECRETS_PREFIX: &str = "/secrets";
 
 /// The longest wait for the cluster's list of secret keys. All hooks of a host may ask at once.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(15);
@@ -62,8 +60,8 @@ pub(super) async fn fetch_hook_marks(
     join_all(fetching).await
 }
 
-/// Returns the secrets in a hand-written hook's files, and fills in those of each of `files` that has no
-/// `mode`. `usages` belongs to the templates, which come first in `files`.
+/// Returns the secrets in a hand-written hook's files, and fills in those of each of `files`.
+/// `usages` belongs to the templates, which come first in `files`.
 ///
 /// # Errors
 ///
@@ -82,7 +80,7 @@ pub(super) async fn list_secrets(
         return Ok(masked);
     }
 
-    let mut marks = BTreeSet::from([SECRETS_PREFIX.to_owned()]);
+    let mut marks = BTreeSet::new();
     let mut is_unanswered = false;
     for result in fetched {
         match result {
@@ -94,8 +92,8 @@ pub(super) async fn list_secrets(
     }
 
     let record = RenderRecord::peek(&plan.state);
-    let is_upgrade =
-        record.cluster.is_some() && record.cluster == tree.cluster && !is_recorded(plan);
+    let is_same_cluster = record.cluster.is_some() && record.cluster == tree.cluster;
+    let coverage = read_coverage(plan);
 
     for (position, file) in files.iter_mut().enumerate() {
         let source = find_source_key(plan, file);
@@ -105,28 +103,49 @@ pub(super) async fn list_secrets(
             .flat_map(|usage| &usage.values);
         // Without the marks, any value of a new file may be a secret.
         let masks_all = is_unanswered && !is_written(&record, file);
-        let may_have_old_secrets = is_upgrade
+        let may_have_old_secrets = is_same_cluster
             && lacks_mode(file)
             && record.files.contains_key(&file.dest)
             && !is_written(&record, file);
 
         for key in read.chain(&source) {
-            let is_secret = is_marked(key, &marks);
-            if !is_secret && !masks_all {
-                continue;
-            }
-            let Some(mut secret) = read_secret(tree, key) else {
+            let Some(node) = tree.find(key) else {
                 continue;
             };
-
-            add_mask(&mut masked, &secret.value);
-            if is_secret && lacks_mode(file) {
-                if may_have_old_secrets {
-                    let modified = fetch_modified_index(client, plan.hook.api, &secret).await?;
-                    secret.predates_upgrade = modified.is_some_and(|index| index <= record.index);
-                }
-                file.secrets.push(secret);
+            let Some(value) = node.bytes() else {
+                continue;
+            };
+            let has_mark = is_marked(key, &marks);
+            let has_secret = is_secret(key.as_bytes(), value, has_mark);
+            if !has_secret && !masks_all {
+                continue;
             }
+
+            masked.add_key(node.stored_key());
+            if is_public_pem(value) {
+                continue;
+            }
+            add_mask(&mut masked, value);
+            if !has_secret {
+                continue;
+            }
+
+            let mut secret = Secret {
+                key: node.stored_key().to_owned(),
+                digest: digest([value]),
+                value: Bytes::copy_from_slice(value),
+                predates_upgrade: false,
+            };
+            let is_missing_from_record = match coverage {
+                Coverage::Nothing => true,
+                Coverage::SecretKeys => !is_secret(key.as_bytes(), b"", has_mark),
+                Coverage::AllSecrets => false,
+            };
+            if may_have_old_secrets && is_missing_from_record {
+                let modified = fetch_modified_index(client, plan.hook.api, &secret).await?;
+                secret.predates_upgrade = modified.is_some_and(|index| index <= record.index);
+            }
+            file.secrets.push(secret);
         }
     }
     Ok(masked)
@@ -189,7 +208,7 @@ async fn fetch_modified_index(
 }
 
 /// Returns whether a value has only certificates or public keys, which often share a secret prefix
-/// with their private key.
+/// with their private key. Such a value makes no file private, because that would only lock out its readers.
 pub fn is_public_pem(value: &[u8]) -> bool {
     let text = String::from_utf8_lossy(value);
     let mut blocks = text.split("-----BEGIN ").skip(1);
@@ -285,17 +304,6 @@ fn find_source_key(plan: &StatePlan, file: &Rendered) -> Option<String> {
         }
         FileSource::Template(_) | FileSource::Other(_) => None,
     }
-}
-
-fn read_secret(tree: &Tree, key: &str) -> Option<Secret> {
-    let node = tree.find(key)?;
-    let value = node.bytes().filter(|value| !is_public_pem(value))?;
-    Some(Secret {
-        key: node.stored_key().to_owned(),
-        digest: digest([value]),
-        value: Bytes::copy_from_slice(value),
-        predates_upgrade: false,
-    })
 }
 
 #[cfg(test)]

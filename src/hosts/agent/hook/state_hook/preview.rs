@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use similar::TextDiff;
 
+use oxetcd_base::secrecy::has_private_key;
 use oxetcd_client::Client;
 use oxetcd_hookfile::render::PrepareError;
 use oxetcd_hookfile::schema::directory::PrintLine;
@@ -39,6 +40,9 @@ const DIFF_TIME_MIN: Duration = Duration::from_millis(20);
 /// The maximum number of lines of both versions for which a diff is shown. A diff takes several times
 /// the memory of a short line.
 const DIFF_LINES_MAX: usize = 500_000;
+
+const TOO_LARGE: &str = "too large for a diff";
+const HAS_SECRET: &str = "a diff could show a secret";
 
 /// A file that a hook would write.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -136,20 +140,28 @@ impl<'a> Previewer<'a> {
         }
 
         let pruned = list_prunable(plan, &prepared).into_iter();
+        // The files of a site's service, and those of a held hook, do not list their secrets.
+        let hides_all =
+            prepared.hold.is_some() || plan.is_service() && !prepared.secrets.is_empty();
         Ok(prepared.files.map(|mut paths| {
             paths.extend(pruned.map(|dest| Rendered::new(dest, Content::Absent)));
-            self.compare_all(plan, paths)
+            self.compare_all(plan, paths, hides_all)
         }))
     }
 
     /// Compares each path with the disk. Leaves out the unchanged paths of a copied tree.
-    fn compare_all(&mut self, plan: &StatePlan, paths: Vec<Rendered>) -> Vec<Preview> {
+    fn compare_all(
+        &mut self,
+        plan: &StatePlan,
+        paths: Vec<Rendered>,
+        hides_all: bool,
+    ) -> Vec<Preview> {
         let items = plan.hook.list_dests().count();
         let mut previews = Vec::new();
 
         for (index, path) in paths.into_iter().enumerate() {
             let preview = if index < plan.hook.templates.len() {
-                self.compare(path)
+                self.compare(path, hides_all)
             } else {
                 summarize(path)
             };
@@ -160,11 +172,13 @@ impl<'a> Previewer<'a> {
         previews
     }
 
-    fn compare(&mut self, file: Rendered) -> Preview {
+    fn compare(&mut self, file: Rendered, is_hidden: bool) -> Preview {
         // Read only regular files, because reading a pipe or a device might never end.
         let found = file.dest.metadata().ok().filter(|found| found.is_file());
         let old = match found {
-            Some(found) if found.len() > TEXT_BYTES_MAX as u64 => return describe_large(file.dest),
+            Some(found) if found.len() > TEXT_BYTES_MAX as u64 => {
+                return omit_diff(file.dest, TOO_LARGE);
+            }
             Some(_) => std::fs::read(&file.dest).unwrap_or_default(),
             None => Vec::new(),
         };
@@ -174,13 +188,19 @@ impl<'a> Previewer<'a> {
                 diff: String::new(),
             };
         }
+
+        // Masking would miss a secret that the template has encoded, and the earlier value in the old file.
+        let has_key = has_private_key(&old) || has_private_key(file.content.as_bytes());
+        if is_hidden || has_key || !file.secrets.is_empty() {
+            return omit_diff(file.dest, HAS_SECRET);
+        }
         let bytes = old.iter().chain(file.content.as_bytes());
         if bytes
             .filter(|byte| matches!(byte, b'\n' | b'\r'))
             .nth(DIFF_LINES_MAX)
             .is_some()
         {
-            return describe_large(file.dest);
+            return omit_diff(file.dest, TOO_LARGE);
         }
 
         let old = String::from_utf8_lossy(&old).into_owned();
@@ -208,11 +228,8 @@ impl<'a> Previewer<'a> {
     }
 }
 
-fn describe_large(path: PathBuf) -> Preview {
-    let diff = format!(
-        "{}: render its template; too large for a diff\n",
-        path.display()
-    );
+fn omit_diff(path: PathBuf, reason: &str) -> Preview {
+    let diff = format!("{}: render its template; {reason}\n", path.display());
     Preview { path, diff }
 }
 

@@ -17,17 +17,18 @@ impl StatePlan {
         index: u64,
     ) -> StepFailure {
         let text = error.take_output(output);
-        let mut failure = self.describe_failure(error.to_cause(), error.summary(), text);
+        let mut failure = self.describe_failure(error.to_cause(), error.summary(), text, output);
         failure.index = index;
         failure
     }
 
-    /// Returns a failure that quotes `text` as its output, as far as `show-output` allows.
+    /// Returns a failure that quotes `text` from `tail` as its output, as far as `show-output` allows.
     pub(crate) fn describe_failure(
         &self,
         cause: FailureCause,
         reason: String,
         text: String,
+        tail: &OutputTail,
     ) -> StepFailure {
         let audience = self.hook.turn.show_output;
 
@@ -35,6 +36,7 @@ impl StatePlan {
         if audience != ShowOutput::Nobody {
             output.is_for_readers = audience == ShowOutput::Readers;
             output.text = text;
+            output.masked_keys = tail.secrets().list_keys();
             bound_output(&mut output);
         }
 

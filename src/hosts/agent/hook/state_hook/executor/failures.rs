@@ -113,7 +113,10 @@ impl FailureReporter {
     ) -> StepFailure {
         // The service's journal explains a failure only once the service has read the new files.
         let is_of_service = cause.step > TurnStep::Files && cause.step != TurnStep::Contact;
-        let mut failure = applier.plan.describe_failure(cause, reason, text);
+        let mut failure =
+            applier
+                .plan
+                .describe_failure(cause, reason, text, &applier.runner.output);
 
         if is_of_service && applier.plan.hook.turn.show_output != ShowOutput::Nobody {
             failure.output.journal = Box::pin(self.read_journal(applier)).await;

@@ -99,14 +99,10 @@ fn name_place(site: &str, key: &str) -> Option<String> {
     }
 }
 
-/// Splits the message of a change into the author's text and, for the apply of a site, its commit.
+/// Splits the message of a change into the author's text and, for the apply of a site or a keys file, its commit.
 pub fn split_commit(change: &HistoryEntry) -> (&str, Option<&str>) {
     let message = change.message.as_deref().unwrap_or_default();
     let (text, last) = message.rsplit_once('\n').unwrap_or(("", message));
-    let is_site = change
-        .file
-        .as_ref()
-        .is_some_and(|file| file.starts_with(layout::FILE_LABEL));
 
     let is_hash = |commit: &str| {
         commit
@@ -115,7 +111,7 @@ pub fn split_commit(change: &HistoryEntry) -> (&str, Option<&str>) {
             .all(|byte| byte.is_ascii_hexdigit())
     };
     match last.strip_prefix(COMMIT_LABEL) {
-        Some(commit) if is_site && is_hash(commit) => (text, Some(commit)),
+        Some(commit) if change.file.is_some() && is_hash(commit) => (text, Some(commit)),
         Some(_) | None => (message, None),
     }
 }

@@ -2,9 +2,11 @@
 //!
 //! - `table` has one row for each check.
 //! - `policy` drops the diagnostics that `allow` exempts.
+//! - `checkout` describes the faults of a git checkout.
 //! - `mentions` finds a name in the site's texts.
 //! - Each other module finds one family of mistakes in the sources. The checks of rendered files are in `content`.
 
+pub(crate) mod checkout;
 pub(crate) mod conflicts;
 pub(crate) mod folding;
 pub(crate) mod hidden_hooks;

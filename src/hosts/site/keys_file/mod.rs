@@ -1,6 +1,7 @@
 //! The keys file: the desired keys and values below a set of prefixes, as YAML or JSON. `etcdctl diff` and `apply` read it, and
 //! `export --format keys` writes it.
 
+mod checkout;
 #[cfg(test)]
 mod fuzz_tests;
 mod include;
@@ -22,6 +23,9 @@ use oxetcd_base::yaml::report::Position;
 use oxetcd_base::yaml::strict::check_json;
 use oxetcd_fleet::history::WantedKeys;
 
+use crate::checks::Check;
+
+pub use checkout::CheckoutFault;
 pub(crate) use include::{IncludeError, Includes};
 pub(crate) use problem::KeysFileError;
 use problem::KeysProblem;
@@ -37,6 +41,12 @@ pub struct KeysFile {
     pub api: Option<Api>,
     /// Whether the file has `secret: true`, which forbids commands to print its values.
     pub is_secret: bool,
+    /// The checks of the checkout that the file turns off with `allow`.
+    allowed: Vec<Check>,
+    /// The path of the file in its canonical directory, unless it is a stream.
+    path: Option<PathBuf>,
+    /// The paths after `!dir`.
+    directories: Vec<String>,
     /// The name under which the cluster records the file as the owner of its keys.
     owner: String,
     /// The prefixes that the file owns, without trailing slashes, each with its position in the file.
@@ -77,6 +87,9 @@ impl KeysFile {
 
         let mut file = parse::parse(&text, directory.as_deref())?;
         file.text = text;
+        if let (Some(directory), Some(name)) = (&directory, path.file_name()) {
+            file.path = Some(directory.join(name));
+        }
         file.owner = directory.map_or_else(
             || "standard input".to_owned(),
             |directory| owner::name_owner(&directory, path),

@@ -13,8 +13,10 @@ use oxetcd_base::yaml::scalar::parse_bool;
 use oxetcd_base::yaml::strict::read_strictly;
 use oxetcd_fleet::history::{APPLY_BYTES_MAX, APPLY_KEYS_MAX};
 
+use super::checkout::ALLOWABLE;
 use super::include::{Includes, is_leftover};
 use super::{KeysFile, KeysFileError, KeysProblem, ValueSource, list_parents};
+use crate::checks::Check;
 
 /// The standard YAML tags, which the YAML reader has already resolved.
 const CORE_TAGS: [&str; 6] = ["!!str", "!!binary", "!!int", "!!float", "!!bool", "!!null"];
@@ -66,6 +68,10 @@ pub(super) fn parse(text: &str, directory: Option<&Path>) -> Result<KeysFile, Ke
                 let flag = node.scalar().and_then(parse_bool);
                 parser.file.is_secret = flag.ok_or(KeysProblem::InvalidSecret.at(position))?;
             }
+            "allow" => {
+                parser.file.allowed =
+                    read_allowed(node).ok_or(KeysProblem::InvalidAllow.at(position))?
+            }
             "keys" => {
                 prefixes = parser.list_entries(node)?;
                 keys_position = position;
@@ -75,7 +81,7 @@ pub(super) fn parse(text: &str, directory: Option<&Path>) -> Result<KeysFile, Ke
                 let advice = if name.contains('/') {
                     "; indent a prefix below `keys:`".to_owned()
                 } else {
-                    suggestion(name, ["api", "keys", "secret"])
+                    suggestion(name, ["allow", "api", "keys", "secret"])
                 };
                 return Err(KeysProblem::UnknownField {
                     name: quoted(name),
@@ -103,6 +109,18 @@ pub(super) fn parse(text: &str, directory: Option<&Path>) -> Result<KeysFile, Ke
         parser.check_tree()?;
     }
     Ok(parser.file)
+}
+
+/// Reads the value of `allow`, which is one name or a list of names.
+fn read_allowed(node: &Node) -> Option<Vec<Check>> {
+    let find = |item: &Node| {
+        let name = item.scalar()?;
+        ALLOWABLE.into_iter().find(|check| check.name() == name)
+    };
+    if let Value::List(items) = &node.value {
+        return items.iter().map(|item| find(item)).collect();
+    }
+    Some(vec![find(node)?])
 }
 
 /// Returns whether a keys file may contain `key`.
@@ -253,6 +271,7 @@ impl KeysParser<'_> {
             .list(directory, self.file.api.unwrap_or_default());
         let names =
             names.map_err(|error| KeysProblem::IncludeDirectory(quoted(directory), error))?;
+        self.file.directories.push(directory.to_owned());
 
         for name in names {
             let included = format!("{}/{name}", directory.trim_end_matches('/'));

@@ -25,12 +25,18 @@ pub(super) enum KeysProblem {
     NoPrefixes,
     #[error("this is the JSON of etcdctl export; use etcdctl import, or export with --format keys")]
     Dump,
-    #[error("unknown field {name}: expected api, keys, secret, or x-NAME for anchors{advice}")]
+    #[error(
+        "unknown field {name}: expected api, keys, secret, allow, or x-NAME for anchors{advice}"
+    )]
     UnknownField { name: String, advice: String },
     #[error("api must be v2 or v3")]
     UnknownApi,
     #[error("secret must be true or false; it applies to all values of the file")]
     InvalidSecret,
+    #[error(
+        "allow takes a list of ignored-file, moved-submodule, unconfigured-filter and diverged-branch"
+    )]
+    InvalidAllow,
     #[error("the root cannot be a prefix; name the directories that this file owns")]
     Root,
     #[error(

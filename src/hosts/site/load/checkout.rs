@@ -8,25 +8,14 @@ use super::DIRECTORIES;
 use super::foreign::can_use;
 use super::sources::{ANSIBLE_CONFIG, Sources, is_ignored, is_leftover};
 use crate::checks::Check;
+use crate::checks::checkout::{describe_fault, describe_ignored};
 use crate::diagnostic::findings::Findings;
 use crate::diagnostic::{Diagnostic, Reach};
 use crate::git::DifferenceKind;
 use crate::inventory::Inventory;
 
-const SKIPPED: &str = "the commit has this path, but the checkout lacks it; run git sparse-checkout disable, \
-    or git update-index --no-skip-worktree and git restore for this path";
-
-const FLATTENED_LINK: &str = "the commit has a link here, but git has written it as a plain file; \
-    run git config core.symlinks true, and git restore for this path";
-
-const MISSING_SUBMODULE: &str =
-    "this submodule is not checked out; run git submodule update --init --recursive";
-
 const IGNORED_SITE: &str = "git ignores the site's whole directory, so no commit records what you apply; \
     commit the site with git add --force, or run git init in its directory";
-
-const MOVED_SUBMODULE: &str = "this comes from another commit of a submodule than the recorded one; \
-    run git submodule update --recursive, or commit the submodule's new state";
 
 impl Sources {
     /// Returns whether the sources differ from their commit, and the warnings about that. The paths of `differences`
@@ -61,25 +50,20 @@ impl Sources {
                     let mut files = self.files.keys();
                     if let Some(file) = files.find(|file| is_covered(file) && is_used(file)) {
                         is_dirty = true;
-                        findings.report(Check::IgnoredFile, file, 1, describe_ignored(file, path));
+                        let text = describe_ignored(file, path, "pass any secret with --secrets");
+                        findings.report(Check::IgnoredFile, file, 1, text);
                     }
                 }
                 _ if !is_used(path) => {}
-                DifferenceKind::MovedSubmodule => {
-                    is_dirty = true;
-                    findings.report(Check::MovedSubmodule, path, 1, MOVED_SUBMODULE);
-                }
-                DifferenceKind::UnconfiguredFilter(filter) => {
-                    findings.report(Check::UnconfiguredFilter, path, 1, describe_filter(filter))
-                }
-                DifferenceKind::Skipped => {
-                    findings.report(Check::IncompleteCheckout, path, 1, SKIPPED)
-                }
-                DifferenceKind::FlattenedLink => {
-                    findings.report(Check::IncompleteCheckout, path, 1, FLATTENED_LINK)
-                }
-                DifferenceKind::MissingSubmodule => {
-                    findings.report(Check::IncompleteCheckout, path, 1, MISSING_SUBMODULE)
+                DifferenceKind::MovedSubmodule
+                | DifferenceKind::UnconfiguredFilter(_)
+                | DifferenceKind::Skipped
+                | DifferenceKind::FlattenedLink
+                | DifferenceKind::MissingSubmodule => {
+                    is_dirty |= *kind == DifferenceKind::MovedSubmodule;
+                    if let Some((check, text)) = describe_fault(kind) {
+                        findings.report(check, path, 1, text);
+                    }
                 }
             }
         }
@@ -110,24 +94,4 @@ fn is_used(sources: &Sources, inventory: &Inventory, path: &str) -> bool {
         }
         _ => false,
     }
-}
-
-fn describe_filter(filter: &str) -> String {
-    format!(
-        "this file needs the git filter {filter}, which this clone has not configured, so the file may be encrypted \
-         or incomplete; set up the filter, and check the file out again"
-    )
-}
-
-/// Describes a file that git ignores. `ignored` is the file itself, or a directory that contains it.
-fn describe_ignored(file: &str, ignored: &str) -> String {
-    let subject = if ignored == file {
-        String::from("this file")
-    } else {
-        format!("the directory {ignored}")
-    };
-    format!(
-        "git ignores {subject}, so an apply from another checkout would lack it; commit it with git add --force, \
-         or delete it, and pass any secret with --secrets"
-    )
 }

@@ -82,16 +82,34 @@ fn an_import_restores_bytes_and_directories() {
     member
         .put("/v2/keys/binary", "value=%FF%00%FE")
         .expect("set");
-    let output = succeed(
+    succeed(
         &cluster,
         "ctl mkdir /empty; ctl mkdir /lasting; ctl snapshot save all
-         ctl rm /binary; ctl rmdir /empty; ctl set /empty key; ctl updatedir /lasting --ttl 500; ctl import all",
+         ctl rm /binary; ctl rmdir /empty; ctl set /empty key; ctl import all",
     );
     let node = |path| member.get(path).expect("a response").json()["node"].take();
     assert_eq!(node("/v2/keys/empty")["dir"], true);
-    assert!(output.contains("/lasting keeps its TTL"), "{output}");
     let swapped = member.put("/v2/keys/binary?prevValue=%FF%00%FE", "value=x");
     assert_eq!(swapped.expect("a response").status, 200);
+}
+
+#[test]
+fn permanent_keys_are_not_imported_below_a_directory_with_a_ttl() {
+    let cluster = Cluster::start(1);
+    let member = &cluster.members[0];
+    succeed(
+        &cluster,
+        "ctl set /other 1; ctl set /app/db/deep/key 1; ctl export all; ctl rm /other
+         ctl rm --recursive /app; ctl mkdir /app/db --ttl 500
+         for prefix in / /app/db/deep; do ctl import all --prefix $prefix && exit 1; test $? = 4; done",
+    );
+    assert!(!member.has("/other") && !member.has("/app/db/deep/key"));
+
+    succeed(
+        &cluster,
+        "ctl import all --prefix /other; ctl rm --recursive /app/db; ctl import all",
+    );
+    assert!(member.has("/other") && member.has("/app/db/deep/key"));
 }
 
 #[test]
@@ -308,6 +326,21 @@ fn protected_keys_are_not_imported_into_an_open_cluster() {
             );
         }
         succeed(&open, &format!("{import}/earlier; ctl get /secret"));
+
+        succeed(
+            &open,
+            r#"echo '{"secret": true, "keys": {"/new": {"a": "1"}}}' >keys.json
+            for write in 'set --secret /new/a' 'v3 put --secret /new/a' 'apply keys.json'; do
+                echo password | ctl $write && exit 1; test $? = 4
+            done
+            test -z "$(ctl v3 get /new/a)""#,
+        );
+        assert!(!open.members[0].has("/new/a"));
+        succeed(
+            &open,
+            "ctl apply keys.json --allow-open; echo password | ctl set --secret /new/b --allow-open",
+        );
+        assert!(open.members[0].has("/new/a") && open.members[0].has("/new/b"));
     });
 }
 

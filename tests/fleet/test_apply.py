@@ -91,6 +91,7 @@ def test_keys_of_another_file_are_named(site, programs, folder):
     assert warning in site.diff() and warning in site.ctl("apply", site.file, "--take-over")
     clone = Checkout(programs, folder / "clone", site.api, site.members)
     clone.write({})
+    run("git", "init", "--quiet", clone.file.parent)
     config = clone.file.with_name(".git") / "config"
     config.write_text('[remote "origin"]\n\turl = git@git.example:ops/checkout.git\n')
     assert clone.diff() == "- /config/app/b\n"

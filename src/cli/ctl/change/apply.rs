@@ -14,10 +14,12 @@ use super::ChangeFlags;
 use super::awaited::{Awaited, WaitSubject, list_changed_keys, repeat_value};
 use super::check::{CheckedChange, check_change};
 use super::file::{KeysFileFlags, LoadedKeys};
+use super::file_checkout::OlderCheckout;
 use super::own_host::refuse_unseen_hook;
 use super::queue::QueueWait;
 use super::write::PendingWrite;
 use crate::frame::args;
+use crate::frame::open_cluster::{self, ALLOW_OPEN};
 use crate::frame::session::{self, Session};
 use crate::frame::terminal::diff::to_safe_line;
 use crate::wait::applied_file::{AppliedFile, name_input};
@@ -92,7 +94,7 @@ struct WrittenChange {
 }
 
 pub(crate) fn command() -> Command {
-    ApplyFlags::command()
+    ApplyFlags::command().arg(open_cluster::flag())
 }
 
 /// Applies a keys file and, with `--wait`, waits for the hooks that watch its keys.
@@ -104,6 +106,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     } = args::parse(matches)?;
     let mut keys = input.load(global)?;
     keys.takes_over = take_over;
+    keys.allows_open = matches.get_flag(ALLOW_OPEN);
     run_job(global, job, keys)
 }
 
@@ -135,6 +138,9 @@ async fn apply(
     if keys.is_secret() {
         // An unsupported cluster might show the values in its history.
         session.client.check_cluster_support().await?;
+        if !keys.allows_open {
+            open_cluster::refuse(session, "these secrets").await?;
+        }
     }
 
     let mut queue = QueueWait::new(flags.now, limit);
@@ -230,6 +236,8 @@ async fn try_write(
     let wanted = &keys.wanted;
     let session = &session.with_secrecy(checked.plan.is_secret);
 
+    keys.check_commit(session, &checked.plan, OlderCheckout::Refuse)
+        .await?;
     refuse_removal_from_site(&checked.plan)?;
     if !keys.takes_over {
         refuse_foreign_removals(&checked.plan)?;
@@ -268,7 +276,7 @@ async fn try_write(
     let request = ApplyRequest {
         wanted: wanted.clone(),
         expect: Some(checked.plan.state.clone()),
-        message: flags.change.message.clone().unwrap_or_default(),
+        message: keys.add_commit(flags.change.message.as_deref().unwrap_or_default()),
         undo_on_failure: is_guarded,
         secret: keys.is_secret(),
         ..ApplyRequest::default()

@@ -6,6 +6,7 @@ use clap::{ArgMatches, Command, CommandFactory, Parser, ValueHint};
 
 use super::check::check_change;
 use super::file::{KeysFileFlags, list_new_values};
+use super::file_checkout::OlderCheckout;
 use super::hook_changes::render_changes;
 use crate::frame::hook_directories::find_hook_directory;
 use crate::frame::{args, session};
@@ -55,6 +56,8 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     let outcome = session::run_v3(&global, async |session| {
         let plan = check_change(session, &mut keys, &mut report).await?.plan;
         let session = &session.with_secrecy(plan.is_secret);
+        keys.check_commit(session, &plan, OlderCheckout::Note)
+            .await?;
 
         if flags.render {
             let shows_values = !session.hides_values();

@@ -17,6 +17,8 @@ use oxetcd_site::find_site_file;
 use oxetcd_site::keys_file::KeysFile;
 use oxetcd_system::host::stderr;
 
+use super::checkout::ALLOW_OLDER_HELP;
+use super::file_checkout::{FileCheckout, OlderCheckout};
 use crate::frame::mode::Mode;
 use crate::frame::session::Session;
 use crate::frame::terminal::diff::{DiffValues, format_key_diff, to_safe_line};
@@ -35,6 +37,8 @@ pub(super) struct KeysFileFlags {
     no_values: bool,
     #[arg(long, help = "Refuse a change that has warnings, with exit status 4.")]
     strict: bool,
+    #[arg(id = "allow-older", long = "allow-older", help = ALLOW_OLDER_HELP)]
+    allow_older: bool,
 }
 
 pub(super) struct LoadedKeys<'a> {
@@ -43,11 +47,14 @@ pub(super) struct LoadedKeys<'a> {
     pub(crate) wanted: WantedKeys,
     /// Whether the user lets the file remove keys from prefixes that it does not own yet.
     pub(super) takes_over: bool,
+    /// Whether the user accepts that other hosts can read the secrets without credentials.
+    pub(super) allows_open: bool,
 }
 
 struct SourceFile<'a> {
     flags: &'a KeysFileFlags,
     file: KeysFile,
+    checkout: Option<FileCheckout>,
 }
 
 impl KeysFileFlags {
@@ -76,8 +83,13 @@ impl KeysFileFlags {
 
         Ok(LoadedKeys {
             wanted: file.to_wanted(),
-            source: Some(SourceFile { flags: self, file }),
+            source: Some(SourceFile {
+                flags: self,
+                checkout: FileCheckout::read(&file)?,
+                file,
+            }),
             takes_over: false,
+            allows_open: false,
         })
     }
 }
@@ -88,6 +100,7 @@ impl LoadedKeys<'_> {
             source: None,
             wanted,
             takes_over: false,
+            allows_open: false,
         }
     }
 
@@ -107,18 +120,47 @@ impl LoadedKeys<'_> {
         self.source.as_ref().is_some_and(property)
     }
 
-    /// Returns whether the file or its diff had a warning: of a hidden key, a dropped prefix, or a
+    fn find_checkout(&self) -> Option<&FileCheckout> {
+        self.source.as_ref()?.checkout.as_ref()
+    }
+
+    /// Returns the message of the change, with the commit of the keys file.
+    pub(super) fn add_commit(&self, message: &str) -> String {
+        match self.find_checkout() {
+            Some(found) => found.checkout.append_to(message),
+            None => message.to_owned(),
+        }
+    }
+
+    /// Fails if `plan` would take back the changes of a commit that the checkout of the keys file lacks.
+    pub(super) async fn check_commit(
+        &self,
+        session: &Session,
+        plan: &PlannedChange,
+        older: OlderCheckout,
+    ) -> Result<(), Exit> {
+        let is_allowed = self.has_source_with(|source| source.flags.allow_older);
+        match self.find_checkout() {
+            Some(found) if !is_allowed && !plan.keys.is_empty() => {
+                Box::pin(found.check_commit(session, &self.wanted, older)).await
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Returns whether the file or its diff had a warning: of a hidden key, its checkout, a dropped prefix, or a
     /// key of another file.
     pub(super) fn has_warnings(&self, plan: &PlannedChange) -> bool {
         let takes_key = |diff: &KeyDiff| diff.other_file.is_some() && !diff.is_rewrite();
         self.has_source_with(|source| !source.file.list_warnings().is_empty())
+            || self.find_checkout().is_some_and(FileCheckout::has_faults)
             || !plan.dropped_prefixes.is_empty()
             || plan.keys.iter().any(takes_key)
     }
 
     /// Returns the file and the line in which the user has written `key`, or a line of its value.
     pub(super) fn find_source(&self, key: &str, line: Option<usize>) -> Option<(PathBuf, usize)> {
-        let SourceFile { flags, file } = self.source.as_ref()?;
+        let SourceFile { flags, file, .. } = self.source.as_ref()?;
         file.find_source(&flags.file, key, line)
     }
 
@@ -148,6 +190,10 @@ impl LoadedKeys<'_> {
                 .compare(session)
                 .await
                 .map_err(|error| self.explain(error))?;
+        }
+
+        if let Some(checkout) = self.find_checkout() {
+            checkout.check_files(&plan)?;
         }
 
         let no_values = self.hides_values() || plan.is_secret;
@@ -187,7 +233,7 @@ impl LoadedKeys<'_> {
 
     /// Converts an error to an [`Exit`]. If the cluster refused the change, adds the file name and the offending key's line.
     pub(crate) fn explain(&self, error: HistoryError) -> Exit {
-        let Some(SourceFile { flags, file }) = &self.source else {
+        let Some(SourceFile { flags, file, .. }) = &self.source else {
             return explain_for_single_key(error);
         };
         let HistoryError::Refused(refusal) = &error else {

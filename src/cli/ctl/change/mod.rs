@@ -6,8 +6,10 @@
 pub(super) mod apply;
 mod awaited;
 mod check;
+pub(super) mod checkout;
 pub(super) mod diff;
 mod file;
+mod file_checkout;
 pub(super) mod history;
 mod hook_changes;
 mod hook_keys;

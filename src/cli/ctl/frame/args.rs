@@ -126,8 +126,14 @@ pub(crate) fn command() -> Arg {
 }
 
 /// The arguments of a command that writes a file.
-pub(crate) fn writing(key: &'static str) -> [Arg; 4] {
-    [self::key(key), value(), ttl(), secret()]
+pub(crate) fn writing(key: &'static str) -> [Arg; 5] {
+    [
+        self::key(key),
+        value(),
+        ttl(),
+        secret(),
+        super::open_cluster::flag(),
+    ]
 }
 
 /// The key.

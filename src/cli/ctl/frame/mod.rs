@@ -13,6 +13,7 @@ pub(super) mod host_access;
 pub(super) mod mode;
 pub(super) mod notation;
 pub(super) mod number;
+pub(super) mod open_cluster;
 pub(super) mod output_file;
 pub(super) mod policy;
 pub(super) mod private_directory;

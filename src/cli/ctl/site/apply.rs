@@ -11,16 +11,14 @@ use oxetcd_fleet::history::{AppliedChange, ApplyRequest, KeyDiff};
 use oxetcd_fleet::site_names::FORCED_LINE;
 use oxetcd_site::plan::Plan;
 
-use super::commit::{Checkout, read_checked};
+use super::commit::read_checked;
 use super::comparison::{Comparison, compare};
 use super::credentials::connect_options;
-use super::input::{
-    LoadedSite, allow_missing_option, allow_older_option, hosts_option, refuse_flags,
-    secrets_option,
-};
+use super::input::{LoadedSite, allow_missing_option, hosts_option, refuse_flags, secrets_option};
 use super::locate::{choose_site, is_keys_file};
 use super::print::report_plan;
 use super::{adoption, consent, failure, results};
+use crate::change::checkout::Checkout;
 use crate::change::{PendingWrite, QueueWait, apply as keys_apply};
 use crate::frame::args;
 use crate::frame::global::SHOW_OUTPUT;
@@ -44,14 +42,13 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 const FILE_HELP: &str = "Directory or file of a site, or a keys file; - for a keys file on stdin \
      (default: --site, or the site in or above the current directory).";
 
-const SITE_FLAGS: [&str; 8] = [
+const SITE_FLAGS: [&str; 7] = [
     SHOW_OUTPUT,
     "secrets",
     "first",
     "force",
     "accept-key",
     "allow-missing",
-    "allow-older",
     "allow-unrelated",
 ];
 
@@ -94,7 +91,6 @@ pub(crate) fn command() -> Command {
         ),
         allow_missing_option(),
         show_output_option(),
-        allow_older_option(),
         args::switch(
             "allow-unrelated",
             "Take a service off all its hosts although this repository lacks the applied commit.",
@@ -120,7 +116,11 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         return keys_apply::run(global, matches);
     }
     let site_file = choose_site(path, matches)?;
-    refuse_flags(matches, &["no_values", "take_over"], "a keys file")?;
+    refuse_flags(
+        matches,
+        &["no_values", "take_over", "allow-open"],
+        "a keys file",
+    )?;
 
     // `--timeout` limits the whole wait, and not each request.
     let mut job = SiteJob::new(&site_file, global, matches)?;
@@ -144,7 +144,7 @@ impl<'a> SiteJob<'a> {
         global: &GlobalOptions,
         matches: &'a ArgMatches,
     ) -> Result<Self, Exit> {
-        let mut checkout = Checkout::read(site_file)?;
+        let mut checkout = Checkout::read_site(site_file)?;
         let site = read_checked(site_file, checkout.as_mut(), matches)?;
         Ok(Self {
             allowed_missing: site.read_hosts(matches, "allow-missing")?,

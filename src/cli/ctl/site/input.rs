@@ -11,6 +11,7 @@ use oxetcd_template::sandbox::Batch;
 
 use super::clients::ClientCheck;
 use crate::Exit;
+use crate::change::checkout::ALLOW_OLDER_HELP;
 use crate::frame::{args, global};
 
 pub(super) struct LoadedSite {
@@ -81,10 +82,7 @@ pub(super) fn allow_missing_option() -> Arg {
 }
 
 pub(super) fn allow_older_option() -> Arg {
-    args::switch(
-        "allow-older",
-        "Accept a commit that is an ancestor of the applied one, or has diverged from it.",
-    )
+    args::switch("allow-older", ALLOW_OLDER_HELP)
 }
 
 pub(super) fn hosts_option(name: &'static str, help: &'static str) -> Arg {

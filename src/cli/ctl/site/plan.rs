@@ -8,13 +8,14 @@ use serde_json::{Map, Value};
 
 use oxetcd_base::access::site_layout as layout;
 
-use super::commit::{Checkout, read_checked};
+use super::commit::read_checked;
 use super::comparison::compare;
 use super::credentials::connect_options;
 use super::input::{LoadedSite, allow_missing_option, allow_older_option, secrets_option};
 use super::locate::choose_site;
 use super::print::report_plan;
 use crate::change::QueueWait;
+use crate::change::checkout::Checkout;
 use crate::frame::site_names::name_keys_in_error;
 use crate::frame::terminal::diff::indent_safely;
 use crate::frame::{args, session};
@@ -52,7 +53,7 @@ pub(crate) fn command() -> Command {
 
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let site_file = choose_site(matches.get_one("file"), matches)?;
-    let mut checkout = Checkout::read(&site_file)?;
+    let mut checkout = Checkout::read_site(&site_file)?;
     let site = read_checked(&site_file, checkout.as_mut(), matches)?;
     let allowed_missing = site.read_hosts(matches, "allow-missing")?;
     let global = GlobalOptions {

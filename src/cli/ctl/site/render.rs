@@ -11,10 +11,11 @@ use oxetcd_hookfile::wanted::Rendered;
 use oxetcd_site::plan::render_site;
 use oxetcd_system::host::stderr;
 
-use super::commit::{Checkout, read_checked};
+use super::commit::read_checked;
 use super::input::{LoadedSite, refuse_flags, secrets_option};
 use super::locate::{choose_site, format_diagnostic, is_keys_file};
 use super::print::warning_to_json;
+use crate::change::checkout::Checkout;
 use crate::frame::args;
 use crate::frame::terminal::diff::to_safe_line;
 use crate::hook::render as keys_render;
@@ -47,7 +48,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     }
 
     // Continue without git, because no host gets these files. The loader then trusts no link to an untracked file.
-    let mut checkout = Checkout::read(&site_file).unwrap_or_else(|error| {
+    let mut checkout = Checkout::read_site(&site_file).unwrap_or_else(|error| {
         if global.output != Output::Json {
             let cause = to_safe_line(error.to_string().as_bytes());
             stderr::line(format_args!(

@@ -26,8 +26,9 @@ use super::dump::{self, Dump, Saved};
 use super::keys_format::to_keys_file;
 use super::v3::order::Order;
 use super::v3::{self, Apis, Data, Keyspace};
-use super::{data_dir, exposure, marks, overwrite};
+use super::{data_dir, marks, overwrite};
 use crate::frame::args;
+use crate::frame::open_cluster;
 use crate::frame::output_file::refuse_credential;
 use crate::frame::session::{self, Session};
 use crate::frame::terminal::progress::Progress;
@@ -378,8 +379,8 @@ async fn read(
     // Ask the v3 API too if it has its own access control, or if the v2 API may be off. That needs a
     // quorum, which `local` must not wait for.
     let asks_v3 = dump.v3.is_some() && (is_etcd_3 || !has_tree) && !local;
-    dump.access_control = exposure::has_v2_access_control(session).await?
-        || asks_v3 && exposure::has_v3_access_control(session).await?;
+    dump.access_control = open_cluster::has_v2_access_control(session).await?
+        || asks_v3 && open_cluster::has_v3_access_control(session).await?;
 
     // In etcd 3, each API has its own users. Listing those of v3 needs a quorum, which `local` must not wait for.
     let needs_v3_users = apis.v3 && (is_etcd_3 || !has_tree);

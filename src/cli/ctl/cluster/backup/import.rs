@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use oxetcd_base::util::user_file::{self, MIB};
 use oxetcd_client::error_code::{self, NOT_A_FILE};
-use oxetcd_client::{Client, Error, Get, Put, Request, clean_key};
+use oxetcd_client::{Client, Error, Put, Request, clean_key};
 use oxetcd_lifecycle::backup::Backup;
 use oxetcd_site::keys_file::list_parents;
 use oxetcd_system::host::{memory_limit, process, stderr};
@@ -20,8 +20,9 @@ use super::dump::{Dump, FORMAT_WITH_BYTES, NO_USERS, Saved};
 use super::retry::retry;
 use super::v3::order::Sequence;
 use super::v3::{self, Apis};
-use super::{etcd_snapshot, exposure, marks, sites};
+use super::{etcd_snapshot, expiring_parents, marks, sites};
 use crate::frame::args;
+use crate::frame::open_cluster::{self, ALLOW_OPEN};
 use crate::frame::session::{self, Session};
 use crate::frame::terminal::progress::Progress;
 use crate::{Exit, GlobalOptions};
@@ -33,7 +34,7 @@ const FILE_BYTES_MAX: u64 = 4 << 30;
 const KEY_BYTES_MAX: usize = 16 << 10;
 
 /// The number of levels that a member allows in a v2 key.
-const LEVELS_MAX: usize = 128;
+pub(super) const LEVELS_MAX: usize = 128;
 
 /// The number of concurrent writes.
 const WRITES_MAX: usize = 64;
@@ -64,7 +65,7 @@ pub(crate) fn command() -> Command {
             ),
             args::option("prefix", "KEY", "Directory or key to import (default: all)."),
             Apis::flag(),
-            exposure::flag(),
+            open_cluster::flag(),
         ])
 }
 
@@ -131,10 +132,20 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
 
     let has_nodes = !source.dump.nodes.is_empty();
     let work = async |session: &Session| {
-        if source.dump.access_control {
-            exposure::check_target(session, matches).await?;
+        if !matches.get_flag(ALLOW_OPEN) {
+            if source.dump.access_control {
+                let subject = "these keys, whose source had access control";
+                open_cluster::refuse(session, subject).await?;
+            } else if !source.dump.secrets.is_empty() {
+                open_cluster::refuse(session, "the secrets among these keys").await?;
+            }
         }
         let skipped = skip_sites(session, &mut source.dump, prefix).await?;
+        Box::pin(expiring_parents::refuse(
+            &session.client,
+            &source.dump.nodes,
+        ))
+        .await?;
         write(session, &source, &skipped).await
     };
     if has_nodes {
@@ -375,7 +386,7 @@ async fn continues_queues(client: &Client) -> bool {
 }
 
 /// Returns whether the API refused a write for good.
-fn is_refusal(error: &Error) -> bool {
+pub(super) fn is_refusal(error: &Error) -> bool {
     matches!(error, Error::Api(error) if !error_code::is_temporary(error.error_code))
 }
 
@@ -398,7 +409,7 @@ async fn put(client: &Client, source: &Source, saved: &Saved) -> Result<u64, Err
     let event = match client.put(&saved.key, &put).await {
         Err(Error::Api(error)) if put.directory && error.error_code == NOT_A_FILE => {
             if put.ttl.is_none() {
-                return check_directory(client, &saved.key).await;
+                return Ok(error.index);
             }
             put.prev_exist = Some(true);
             client.put(&saved.key, &put).await
@@ -408,20 +419,9 @@ async fn put(client: &Client, source: &Source, saved: &Saved) -> Result<u64, Err
     Ok(event?.node.modified_index)
 }
 
-/// Warns if an existing directory has a TTL, which the API cannot remove. Returns its index.
-async fn check_directory(client: &Client, key: &str) -> Result<u64, Error> {
-    let node = client.get(key, &Get::default()).await?.node;
-    if let Some(ttl) = node.ttl {
-        stderr::line(format_args!(
-            "warning: the existing directory {key} keeps its TTL of {ttl} s"
-        ));
-    }
-    Ok(node.modified_index)
-}
-
 impl Saved {
     /// Returns whether it is a directory with a TTL.
-    fn is_lease(&self) -> bool {
+    pub(super) fn is_lease(&self) -> bool {
         self.value.is_none() && self.ttl.is_some()
     }
 

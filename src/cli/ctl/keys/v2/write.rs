@@ -5,6 +5,7 @@ use clap::ArgMatches;
 use oxetcd_base::api::Api;
 use oxetcd_client::{Put, clean_key};
 
+use crate::frame::open_cluster::{self, ALLOW_OPEN};
 use crate::frame::secret_write::mark_secret;
 use crate::frame::terminal::password::read_secret;
 use crate::frame::{args, session};
@@ -30,6 +31,9 @@ pub(super) fn run(
             }
             .request(key);
             if is_secret {
+                if !matches.get_flag(ALLOW_OPEN) {
+                    open_cluster::refuse(session, "this secret").await?;
+                }
                 mark_secret(session, Api::V2, &clean_key(key)).await?;
                 session.send(&request).await?;
                 return Ok(());

@@ -18,6 +18,7 @@ use super::{
 };
 use crate::change::single_key;
 use crate::frame::args;
+use crate::frame::open_cluster::{self, ALLOW_OPEN};
 use crate::frame::secret_write::mark_secret;
 use crate::frame::terminal::password::read_secret;
 use crate::{GlobalOptions, Output};
@@ -44,7 +45,7 @@ pub(super) fn put_command() -> Command {
     ));
 
     let excluded = ["lease", "prev-kv", "ignore-value", "ignore-lease", "secret"];
-    single_key::add_flags(command, &excluded)
+    single_key::add_flags(command.arg(open_cluster::flag()), &excluded)
 }
 
 /// Returns `put` without the flags of a change, as a transaction has it.
@@ -104,6 +105,9 @@ pub(super) fn put(context: &Context, matches: &ArgMatches) -> Outcome {
     let context = context.with_grants(vec![Grant::write(&request.key, &Bytes::new())]);
     context.run(async |session| {
         if matches.get_flag("secret") {
+            if !matches.get_flag(ALLOW_OPEN) {
+                open_cluster::refuse(session, "this secret").await?;
+            }
             mark_secret(session, Api::V3, &String::from_utf8_lossy(&request.key)).await?;
         }
         context.printer.print(&session.client.call(&request).await?)

@@ -35,7 +35,7 @@ fn a_stored_backup_of_version_2_opens_with_its_idempotency_keys() {
         "etcdctl snapshot restore --name=m0 --data-dir=m0.etcd backup.snap",
     );
     cluster.members[0].start();
-    cluster.wait_for(0, |member| has_version(member, 9));
+    cluster.wait_for(0, |member| has_version(member, 10));
     assert!(!cluster.members[0].log().contains("migrating"));
     assert_eq!(run(&cluster, "etcdctl get /large").trim(), "x".repeat(4096));
     let repeated = request_with(

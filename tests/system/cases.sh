@@ -804,6 +804,7 @@ case_rpm() {
   host_boot h1
   # Without dependencies, since Debian's systemd is not in the database of rpm.
   host_run h1 rpm -i --nodeps /root/oxetcd.rpm
+  has_state h1 etcd-backup.timer inactive
   host_run h1 systemctl enable --now --quiet etcd
   is configured host_run h1 curl -s http://127.0.0.1:7001/name
   host_run h1 etcdctl set /message hello
@@ -819,6 +820,11 @@ case_rpm() {
   is "" host_run h1 'cat /proc/[0-9]*/comm | grep etcd || true'
   is "" host_run h1 'find /usr /etc/systemd -iname "*etcd*"'
   host_run h1 test -d /var/lib/etcd/wal
+
+  # Without that policy, the backups begin with the installation.
+  host_run h1 'rm /etc/systemd/system-preset/00-none.preset && rpm -i --nodeps /root/oxetcd.rpm'
+  is enabled host_run h1 systemctl is-enabled etcd-backup.timer
+  within 10 is_active h1 etcd-backup.timer
 }
 
 # With Debian's cloud-init, which applies its part of the document.

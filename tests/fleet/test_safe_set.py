@@ -16,7 +16,7 @@ GUARD = "--undo-on-failure"
 
 
 def add_plain_host(ci, name, key, **settings):
-    """Start a host whose hook renders one key that the history does not track."""
+    """Start a host whose hook renders one key that no keys file has."""
     template = {"inline": f"{{{{ get('{key}', 'default') }}}}"}
     host = ci.start_host(name, template=template, **settings)
     ci.wait_for_report(host, "up to date")
@@ -289,6 +289,9 @@ def test_a_guarded_write_queues_behind_a_plain_write_that_the_history_lacks(prog
     key, neighbour = "/config/own/port", "/config/own/other"
     host = ci.start_host("w1", "/config/own", template={"inline": f"{{{{ get('{key}', '') ~ get('{neighbour}', '') }}}}"})
     ci.wait_for_report(host, "up to date")
+
+    wait_for(lambda: "/config/own" in ci.member.ctl("history", "--tracked"), "the history records the keys")
+    ci.member.ctl("history", "--untrack", neighbour)
 
     gate = host.flag("hold-slow")
     ci.member.ctl("set", neighbour, "slow")

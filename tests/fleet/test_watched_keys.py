@@ -213,6 +213,9 @@ def test_one_undo_restores_the_files_of_all_recipes(programs, processes, api, bu
         "/secrets/tls/cert.pem": "certificate",
         "/secrets/tls/key.pem": "key",
     }
+    # An undo of many keys finds its hooks by their prefixes.
+    if api == "v2":
+        keys |= {f"{TEAM}/person{number}": f"ssh-ed25519 KEY{number} person" for number in range(10)}
     for key, value in keys.items():
         put(ci, key, value)
 

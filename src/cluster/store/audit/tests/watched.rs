@@ -29,7 +29,7 @@ impl Site {
     }
 
     /// Returns a store that has started from a snapshot of this one.
-    fn restart(&self) -> Store {
+    fn load_snapshot(&self) -> Store {
         let copy = image::decode(&self.to_image(), HistoryLimits::default()).expect("valid");
         assert_eq!(copy.hash(), self.store.hash());
         assert!(copy.audit.changes_by_keys == self.store.audit.changes_by_keys);
@@ -48,7 +48,7 @@ fn a_write_is_a_change_if_it_alters_a_watched_permanent_key() {
     for api in APIS {
         let mut site = Site::watching(api);
         site.watch("/s/one", false);
-        site.store = site.restart();
+        site.store = site.load_snapshot();
 
         for (key, value, ttl, is_change) in [
             ("/s/w/a", "1", None, true),
@@ -103,7 +103,7 @@ fn an_undo_restores_all_permanent_keys_of_a_removal_and_names_the_rest() {
         let removal = site.store.last_change_id();
         site.put("/s/w/again", "new", None);
         site.put("/s/w/same", "old", None);
-        site.store = site.restart();
+        site.store = site.load_snapshot();
 
         site.undo(removal).expect("undone");
         keys.insert("/s/w/again".to_owned(), "new".to_owned());
@@ -147,7 +147,7 @@ fn untracking_opts_out_and_erases_the_values_until_the_key_is_tracked() {
         let private = site.prefix("/s/w/private");
         site.order(HistoryOperation::Untrack(private.clone()))
             .expect("untracked");
-        site.store = site.restart();
+        site.store = site.load_snapshot();
 
         let refusal = site.order(HistoryOperation::Undo(UndoRequest {
             id: removal,
@@ -244,7 +244,7 @@ fn a_busy_key_displaces_its_own_changes_and_not_the_last_one_of_another_key() {
     for number in 0..RECORDS_MAX + 50 {
         site.put("/s/w/busy", &number.to_string(), None);
     }
-    site.store = site.restart();
+    site.store = site.load_snapshot();
 
     let ids = Vec::from_iter(site.store.list_changes(0).map(|change| change.id));
     assert_eq!((ids.len(), &ids[9_999..]), (10_001, &[53, 2][..]));
@@ -262,7 +262,7 @@ fn the_last_changes_of_ever_new_keys_are_bounded() {
     // The trim has come with the 5,121st change beyond the window.
     let count = RECORDS_MAX + TRIMMED_MAX + 79;
     assert_eq!(site.store.list_changes(0).count(), count);
-    assert_eq!(site.restart().audit.changes_by_keys.len(), count);
+    assert_eq!(site.load_snapshot().audit.changes_by_keys.len(), count);
 }
 
 #[test]
@@ -340,7 +340,7 @@ fn the_first_result_of_an_event_hook_stays_in_the_record() {
     ]));
     assert!(!report(&[status("b", EventEnd::NoResult, "")]));
 
-    site.store = site.restart();
+    site.store = site.load_snapshot();
     assert_eq!(site.list()[0].events, [failed, succeeded]);
 }
 

@@ -24,8 +24,8 @@ struct NetChange {
     after: Option<u64>,
     was_temporary: bool,
     is_temporary: bool,
-    /// The index at which the key was removed with its directory. Its event does not say whether the key had a TTL.
-    removed_at: Option<u64>,
+    /// Whether the key was removed with its directory, whose event does not say if the key had a TTL.
+    went_with_directory: bool,
 }
 
 type NetChanges = BTreeMap<String, NetChange>;
@@ -86,12 +86,10 @@ impl Store {
         }
 
         let mut recorded_keys = BTreeSet::new();
-        let mut recorded_spans = Vec::new();
+        let mut lacks_names = false;
         let records = self.list_key_records(0).filter(|record| record.api == api);
         for record in records.take_while(|record| record.index > after) {
-            if !record.is_truncated {
-                recorded_spans.extend(record.since.map(|since| since + 1..=record.index));
-            }
+            lacks_names |= record.is_truncated;
             let keys = record.keys.iter();
             recorded_keys.extend(keys.map(|diff| diff.key.to_text().into_owned()));
         }
@@ -101,10 +99,11 @@ impl Store {
                 return change.is_temporary || !recorded_keys.contains(key);
             }
 
-            // The record of a removal has all permanent keys, so one that it lacks had a TTL.
-            let is_in_record = |index| recorded_spans.iter().any(|span| span.contains(&index));
-            let was_expiring = change.removed_at.is_some_and(is_in_record)
-                && self.audit.recorded(api).contains(key.as_bytes());
+            // The removal of a permanent key would be in a record, so a key without one had a TTL.
+            let was_expiring = change.went_with_directory
+                && self.audit.recorded(api).contains(key.as_bytes())
+                && !lacks_names
+                && !self.audit.dropped_removals[api as usize].may_include(key, after);
             let expires_with_directory = api == Api::V2
                 && to_path(key.as_bytes()).is_some_and(|path| self.is_in_expiring_directory(&path));
             !recorded_keys.contains(key) && !was_expiring && !expires_with_directory
@@ -158,14 +157,14 @@ impl Store {
                     after: digest_node(&event.node),
                     was_temporary,
                     is_temporary: event.node.deadline.is_some(),
-                    removed_at: None,
+                    went_with_directory: false,
                 };
                 note(&event.node.path, change);
 
                 let removal = NetChange {
                     before: Some(OPAQUE),
                     was_temporary,
-                    removed_at: Some(event.index()),
+                    went_with_directory: true,
                     ..NetChange::default()
                 };
                 for path in &event.removed {
@@ -215,7 +214,7 @@ impl Store {
                 after: new.map(|version| hash::bytes(&version.value)),
                 was_temporary: old.is_some_and(|version| version.lease != 0),
                 is_temporary: new.is_some_and(|version| version.lease != 0),
-                removed_at: None,
+                went_with_directory: false,
             };
 
             let is_compacted = old.is_some_and(|version| version.mod_revision > after);

@@ -96,11 +96,11 @@ impl Store {
                 }
 
                 let added = self.track_applied_keys(&request.wanted);
-                // An audit log without any record is left out of snapshots.
-                let needs_record = !self.audit.is_used() && record.keys.is_empty();
-                let watched = &self.audit.watched[api as usize];
-                let is_news = added.iter().any(|root| !watched.contains(root.as_bytes()));
-                if is_news || needs_record && !added.is_empty() {
+                // From cluster version 11 on, only a snapshot needs this record: it leaves out an
+                // audit log without any.
+                let needs_record = !self.accepts(Feature::WatchedKeys)
+                    || !self.audit.is_used() && record.keys.is_empty();
+                if needs_record && !added.is_empty() {
                     let action = describe("track", &added.join(", ")).into_routine();
                     self.record_action(action, author, id);
                 }

@@ -49,7 +49,7 @@ impl Watched {
         &self.excluded
     }
 
-    pub(super) fn contains(&self, key: &[u8]) -> bool {
+    fn contains(&self, key: &[u8]) -> bool {
         self.covered.contains(key) && !self.is_excluded(key)
     }
 

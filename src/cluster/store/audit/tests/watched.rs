@@ -70,6 +70,18 @@ fn a_write_is_a_change_if_it_alters_a_watched_permanent_key() {
 }
 
 #[test]
+fn an_apply_is_one_record_and_its_prefix_outlasts_a_restart() {
+    for keys in [&[("/s/a", "1")][..], &[]] {
+        let mut site = Site::at(ClusterVersion::V11, Api::V2);
+        site.apply(keys).expect("applied");
+        site.store = site.load_snapshot();
+
+        site.put("/s/b", "1", None);
+        assert_eq!(site.list().len(), 2);
+    }
+}
+
+#[test]
 fn cluster_version_10_ignores_watched_keys() {
     let mut site = Site::at(ClusterVersion::V10, Api::V2);
     site.watch("/s/w", true);

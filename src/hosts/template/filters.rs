@@ -7,9 +7,12 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use minijinja::formatting::FormatStyle;
 use minijinja::value::{Kwargs, Rest, Value, ValueKind, ValueOrKwargs};
 use minijinja::{Environment, Error, State};
 
+use super::defects::format::check_result;
+use super::defects::{LOOP_LAST, read_loop_last};
 use super::text::{
     as_text, check_complete, check_defined, check_size, find_control, invalid, is_printable,
     keywords,
@@ -62,15 +65,23 @@ pub(crate) fn is_checked(name: &str) -> bool {
     checked_names().any(|known| known == name)
 }
 
-/// Registers the filters, tests and methods that templates can use.
-pub(crate) fn add(engine: &mut Environment<'static>) {
+/// Registers the filters, tests and methods that templates can use. A lenient template keeps MiniJinja's
+/// formats where they differ from Python's.
+pub(crate) fn add(engine: &mut Environment<'static>, is_lenient: bool) {
     minijinja_contrib::add_to_environment(engine);
-    engine.set_unknown_method_callback(call_method);
+    engine.set_unknown_method_callback(move |state, value, name, arguments| {
+        let result = call_method(state, value, name, arguments)?;
+        if name == "format" && !is_lenient {
+            check_format(FormatStyle::StrFormat, value, arguments, &result)?;
+        }
+        Ok(result)
+    });
     add_conversions(engine);
     add_quoting(engine);
     ansible::add(engine);
 
     engine.add_filter(OPERAND, as_text);
+    engine.add_filter(LOOP_LAST, read_loop_last);
     engine.add_function(DEFINED, |state: &mut State, value: Value| {
         check_text(&value)?;
         check_defined(state, &value).map(|()| value)
@@ -83,8 +94,12 @@ pub(crate) fn add(engine: &mut Environment<'static>) {
         let wrapper = move |state: &mut State, arguments: Rest<ValueOrKwargs>| {
             let arguments = arguments.into_values();
             let input = arguments.first().cloned();
+            let formatted = (name == "format" && !is_lenient).then(|| arguments.clone());
             let result = apply_checked(state, name, arguments)
                 .inspect_err(|_| trace::blame(input.as_ref()))?;
+            if let Some([template, arguments @ ..]) = formatted.as_deref() {
+                check_format(FormatStyle::Printf, template, arguments, &result)?;
+            }
             check_text(&result).map(|()| result)
         };
         engine.add_filter(format!("{CHECKED}{name}"), wrapper);
@@ -150,6 +165,16 @@ fn apply_checked(state: &mut State, name: &str, mut arguments: Vec<Value>) -> Re
     }
 }
 
+fn check_format(
+    style: FormatStyle,
+    template: &Value,
+    arguments: &[Value],
+    result: &Value,
+) -> Result<(), Error> {
+    let [template, result] = [template, result].map(|text| text.as_str().unwrap_or_default());
+    check_result(style, template, arguments, result)
+}
+
 fn check_text(value: &Value) -> Result<(), Error> {
     check_size(value.as_str().map_or(0, str::len))
 }
@@ -191,6 +216,9 @@ fn call_method(
     let arguments = arguments.collect::<Result<Vec<_>, _>>()?;
 
     check_text(value)?;
+    if matches!(name, "ljust" | "rjust") {
+        return ansible::call_method(state, value, name, &arguments);
+    }
     minijinja_contrib::pycompat::unknown_method_callback(state, value, name, &arguments)
 }
 

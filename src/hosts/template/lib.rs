@@ -8,11 +8,13 @@
 //! - `pattern` matches keys against globs.
 //! - `site` has the variables of a site's service.
 //! - `source` and `lint` inspect a template before it runs.
+//! - `defects` refuses the constructs that MiniJinja would render wrongly.
 //! - `text` converts values to text.
 //! - `trace` finds the key that caused an error, and `usage` lists the keys that a template has used.
 
 pub(crate) mod ansible;
 pub mod confd;
+mod defects;
 pub mod engine;
 pub(crate) mod filters;
 pub mod host;

@@ -2,10 +2,11 @@
 //! and then formatted by MiniJinja.
 
 use minijinja::Error;
-use minijinja::formatting::{FormatStyle, format};
+use minijinja::formatting::FormatStyle;
 use minijinja::value::{Value, ValueKind};
 
 use super::python::{self, is_float, is_mapping, require_defined};
+use crate::defects::format::format_exactly;
 use crate::text::{check_size, invalid};
 
 /// Formats `template` with `arguments`, as Python's `%` operator does.
@@ -58,7 +59,7 @@ fn format_percent_field(flags: &str, conversion: &str, value: Value) -> Result<S
         }
         _ => (conversion, bool_to_number(value)),
     };
-    format(
+    format_exactly(
         FormatStyle::Printf,
         &format!("%{flags}{conversion}"),
         &[value],
@@ -113,7 +114,7 @@ fn format_brace_field(options: &str, value: Value) -> Result<String, Error> {
     if value.as_str().is_none() && !python::is_number(&value) {
         return Err(python::wrong_type("a text or a number to format", &value));
     }
-    format(
+    format_exactly(
         FormatStyle::StrFormat,
         &format!("{{:{options}}}"),
         &[bool_to_number(value)],

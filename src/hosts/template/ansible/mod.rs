@@ -95,11 +95,7 @@ pub(crate) fn configure(engine: &mut Environment<'static>) {
     add_tests(engine, "", conditions::EXACT_TESTS);
     add_tests(engine, BUILTIN, conditions::COMMON_TESTS);
 
-    engine.set_unknown_method_callback(|state, subject, name, arguments| {
-        let mut operands = vec![subject.clone()];
-        operands.extend(arguments.iter().map(to_mutable));
-        invoke(state, name, methods::call, operands)
-    });
+    engine.set_unknown_method_callback(call_method);
     operators::add(engine);
 
     engine.add_global("ansible_managed", "Ansible managed");
@@ -108,6 +104,18 @@ pub(crate) fn configure(engine: &mut Environment<'static>) {
         mutable::collect_pairs(&sources.into_values())
             .map(|pairs| to_mutable(&Value::from_object(pairs)))
     });
+}
+
+/// Calls the method `name` of `subject`, as Python does.
+pub(crate) fn call_method(
+    state: &mut State,
+    subject: &Value,
+    name: &str,
+    arguments: &[Value],
+) -> Result<Value, Error> {
+    let mut operands = vec![subject.clone()];
+    operands.extend(arguments.iter().map(to_mutable));
+    invoke(state, name, methods::call, operands)
 }
 
 fn add_filters(engine: &mut Environment<'static>, prefix: &str, tables: &[Table]) {

@@ -36,13 +36,6 @@ impl Scopes {
             ["block", _] if self.0.iter().any(|block| *block != Block::If) => {
                 return Err("a `block` within `for` or `with` is supported only with `scoped`");
             }
-            ["macro", _, "(", bindings @ ..] | ["with", bindings @ ..]
-                if uses_earlier_name(bindings) =>
-            {
-                return Err(
-                    "a value that uses an earlier name of the same tag is not supported; use `set`",
-                );
-            }
 
             ["if", ..] => self.0.push(Block::If),
             ["for", ..] => self.0.push(Block::For),
@@ -70,43 +63,4 @@ impl Scopes {
             after: "{% with %}",
         }
     }
-}
-
-/// Returns whether an assignment in `bindings` uses a variable that an earlier one defines, as in
-/// `a=1, b=a`.
-fn uses_earlier_name(bindings: &[&str]) -> bool {
-    let mut earlier_names: Vec<&str> = Vec::new();
-
-    for binding in split_bindings(bindings) {
-        let equals_sign = binding.iter().position(|word| *word == "=");
-        let (targets, value) = binding.split_at(equals_sign.unwrap_or(binding.len()));
-
-        for (index, word) in value.iter().enumerate().skip(1) {
-            let is_field_or_filter = matches!(value[index - 1], "." | "|" | "is");
-            let is_keyword_argument = value.get(index + 1) == Some(&"=");
-            if earlier_names.contains(word) && !is_field_or_filter && !is_keyword_argument {
-                return true;
-            }
-        }
-
-        let names = targets
-            .iter()
-            .filter(|word| !matches!(**word, "(" | "," | ")"));
-        earlier_names.extend(names.copied());
-    }
-    false
-}
-
-/// Splits `words` at the commas that are outside all brackets.
-fn split_bindings<'w, 's>(words: &'w [&'s str]) -> Vec<&'w [&'s str]> {
-    let mut depth = 0;
-    let bindings = words.split(|word| {
-        match *word {
-            "(" | "[" | "{" => depth += 1,
-            ")" | "]" | "}" => depth -= 1,
-            _ => {}
-        }
-        depth == 0 && *word == ","
-    });
-    bindings.collect()
 }

@@ -44,7 +44,7 @@ pub(super) fn build(
     engine.add_function("json", parse_json);
     engine.add_function("fail", error::fail);
 
-    filters::add(&mut engine);
+    filters::add(&mut engine, options.is_lenient());
     backend::add(&mut engine, HostNames::new());
     if options.is_ansible {
         ansible::configure(&mut engine);

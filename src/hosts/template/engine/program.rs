@@ -15,6 +15,7 @@ use super::probe::Mode;
 use super::rewrite::Rewriter;
 use super::rules::Rules;
 use super::{Input, Options, RenderError, locate};
+use crate::defects::statements::find_defect;
 use crate::usage;
 use crate::watched::tree::Tree;
 
@@ -34,6 +35,10 @@ impl Source {
             converted = ansible::Source::parse(text)
                 .map_err(|error| RenderError::new(locate(name, error.line, &error.message)))?;
             text = &converted.text;
+        }
+
+        if let Some(defect) = find_defect(text, options.is_lenient()) {
+            return Err(RenderError::new(locate(name, defect.line, &defect.message)));
         }
 
         let warnings = converted.warnings.iter();

@@ -16,6 +16,7 @@ use super::findings::Mistake;
 use super::probe::{Action, Check, Condition, Mode, Operator, PROBE, Probe};
 use super::rules::{Rules, is_collection_text};
 use super::vars::Vars;
+use crate::defects::LOOP_LAST;
 use crate::watched::tree::Tree;
 
 /// The slot in MiniJinja's lookup cache for `PROBE`, the internal filter and test that checks types
@@ -208,6 +209,12 @@ impl<'s> Patch<'s> {
             {
                 self.instructions
                     .extend([I::DiscardTop, I::LoadConst(Value::UNDEFINED)]);
+            }
+            I::GetAttr("last")
+                if !self.mode.options.is_lenient() && code.variable(pc - 1) == Some("loop") =>
+            {
+                self.instructions
+                    .push(I::ApplyFilter(LOOP_LAST, Some(1), NO_SLOT));
             }
             I::Slice => self.derive(I::Slice, 4),
             I::Mul | I::Rem if self.mode.marks_line_breaks => self.derive(instruction.clone(), 2),

@@ -8,7 +8,7 @@ use minijinja::value::Value;
 
 use oxetcd_testing::mutation::{Mutator, fuzz};
 
-use super::{ANSIBLE, LENIENT, STRICT, render_with};
+use super::{ANSIBLE, LENIENT, RenderError, STRICT, render_with};
 
 const KEYS: [(&str, &str); 3] = [
     ("/s/number", "7"),
@@ -136,17 +136,23 @@ fn compare_ansible(body: &str, plain: &str) {
             assert_eq!(to_letters(&text), to_letters(plain), "Ansible: {body}");
         }
         Err(error) => {
-            // The engine refuses `with a = 1, b = a`, because Ansible reads the outer `a` and MiniJinja the new one.
-            let is_refused_with = body.contains("{% with")
-                && error
-                    .to_string()
-                    .contains("an earlier name of the same tag");
             assert!(
-                error.is_type_mistake || is_refused_with,
+                error.is_type_mistake || is_defect(&error),
                 "Ansible: {body}\n{error}"
             );
         }
     }
+}
+
+/// Returns whether the engine has refused a construct that MiniJinja would render wrongly.
+fn is_defect(error: &RenderError) -> bool {
+    let parts = [
+        "an earlier name of the same tag",
+        "a block that has set it",
+        "`loop.last`",
+        "is not supported within",
+    ];
+    parts.iter().any(|part| error.to_string().contains(part))
 }
 
 #[test]
@@ -172,7 +178,10 @@ fn the_checks_do_not_change_the_output() {
 
         match render_with(&text, STRICT, &KEYS, &[]) {
             Ok(strict) => assert_eq!(Some(&strict.text), plain.as_ref().ok(), "{body}"),
-            Err(error) => assert!(error.is_type_mistake || plain.is_err(), "{body}\n{error}"),
+            Err(error) => assert!(
+                error.is_type_mistake || is_defect(&error) || plain.is_err(),
+                "{body}\n{error}"
+            ),
         }
 
         if let Ok(plain) = &plain {

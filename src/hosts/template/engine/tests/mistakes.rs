@@ -3,7 +3,8 @@
 use oxetcd_base::api::Api;
 
 use super::{
-    ANSIBLE, LENIENT, Options, Output, RenderError, STRICT, check, render_tree, render_with,
+    ANSIBLE, LENIENT, Options, Output, RenderError, STRICT, check, read_section, render_tree,
+    render_with,
 };
 use crate::watched::coverage::Coverage;
 use crate::watched::tree::Tree;
@@ -11,20 +12,9 @@ use crate::watched::tree::Tree;
 /// Keys, and templates with what 0.3.0 renders from them.
 const CASES: &str = include_str!("../../../../../tests/data/templates/type-mistakes.txt");
 
-/// Returns the rows of a section of [`CASES`].
-fn read_section<const COLUMNS: usize>(title: &str) -> Vec<[&'static str; COLUMNS]> {
-    let lines = CASES.lines().skip_while(|line| *line != title).skip(1);
-    let rows: Vec<_> = lines
-        .take_while(|line| !line.is_empty())
-        .map(|line| Vec::from_iter(line.split(" => ")).try_into().expect(line))
-        .collect();
-    assert!(!rows.is_empty(), "{title}");
-    rows
-}
-
 /// Renders a text as the second line of a template.
 fn render(text: &str, options: Options) -> Result<Output, RenderError> {
-    let keys: Vec<_> = read_section::<2>("[keys]")
+    let keys: Vec<_> = read_section::<2>(CASES, "[keys]")
         .into_iter()
         .map(Into::into)
         .collect();
@@ -33,7 +23,7 @@ fn render(text: &str, options: Options) -> Result<Output, RenderError> {
 
 #[test]
 fn a_mistake_is_an_error_unless_strict_is_off() {
-    for [text, released, subject, remedy] in read_section("[mistakes]") {
+    for [text, released, subject, remedy] in read_section(CASES, "[mistakes]") {
         let output = render(text, LENIENT).expect(text);
         assert_eq!(output.text, released, "{text}");
         assert_eq!(output.warnings, [""; 0], "{text}");
@@ -51,7 +41,7 @@ fn a_mistake_is_an_error_unless_strict_is_off() {
 
 #[test]
 fn a_correct_template_gets_no_warning() {
-    for [text, released] in read_section("[correct]") {
+    for [text, released] in read_section(CASES, "[correct]") {
         for options in [LENIENT, STRICT] {
             let output = render(text, options).expect(text);
             assert_eq!(output.text, released, "{text}");
@@ -62,7 +52,7 @@ fn a_correct_template_gets_no_warning() {
 
 #[test]
 fn a_mapping_keeps_its_written_order() {
-    for [text, written] in read_section("[order]") {
+    for [text, written] in read_section(CASES, "[order]") {
         for options in [LENIENT, STRICT] {
             let output = render(text, options).expect(text);
             assert_eq!(output.text, written, "{text}");
@@ -227,7 +217,7 @@ fn unknown_names_are_found_without_keys() {
         assert!(check("t", &in_branch, STRICT).is_err());
     }
 
-    for [text, _] in read_section("[correct]") {
+    for [text, _] in read_section(CASES, "[correct]") {
         assert_eq!(check("t", text, STRICT), Ok(Vec::new()), "{text}");
     }
 }

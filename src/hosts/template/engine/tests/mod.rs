@@ -1,3 +1,4 @@
+mod defects;
 mod functions;
 mod fuzz_tests;
 mod mistakes;
@@ -20,6 +21,20 @@ const ANSIBLE: Options = Options {
     is_strict: true,
     breaks_ties_by_name: false,
 };
+
+/// Returns the rows of the section `title` in `cases`.
+fn read_section<const COLUMNS: usize>(
+    cases: &'static str,
+    title: &str,
+) -> Vec<[&'static str; COLUMNS]> {
+    let lines = cases.lines().skip_while(|line| *line != title).skip(1);
+    let rows: Vec<_> = lines
+        .take_while(|line| !line.is_empty())
+        .map(|line| Vec::from_iter(line.split(" => ")).try_into().expect(line))
+        .collect();
+    assert!(!rows.is_empty(), "{title}");
+    rows
+}
 
 /// Renders the template `t` of a hook for `/s`, on the host `w1`.
 fn render_with(

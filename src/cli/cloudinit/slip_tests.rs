@@ -232,8 +232,8 @@ fn start_hook(text: &str, said: &mut String) -> Exposure {
     let hook = oxetcd_hookfile::schema::file::parse(text)
         .map_err(|problems| said.extend(problems.iter().map(ToString::to_string)))
         .ok()?;
-    // A slip into a script or a template makes a valid file, so a warning must do.
-    if !hook.warnings.is_empty() {
+    // A slip into a script or a template makes a valid file, which the host refuses to run.
+    if !hook.list_refusals().is_empty() {
         return Some(BTreeSet::new());
     }
     let files = hook.templates.iter().filter(|one| one.mode.is_none());

@@ -16,7 +16,6 @@ use oxetcd_client::report::read_own_report;
 use oxetcd_fleet::rollout::change::ROLLOUTS_OF_HOST_MAX;
 use oxetcd_fleet::rollout::order::OrderGraph;
 use oxetcd_hookfile::render::ClaimError;
-use oxetcd_hookfile::schema::advice::list_advice;
 use oxetcd_hookfile::schema::directory::HookDirectory;
 use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_template::sandbox::Batch;
@@ -157,7 +156,7 @@ async fn warn_of_settings(name: &str, hook: &Hook, has_other_etcd: bool) {
     } else {
         hook.list_warnings()
     };
-    warnings.extend(list_advice(hook).into_iter().map(|advice| advice.text));
+    warnings.extend(hook.list_advice().into_iter().map(|advice| advice.text));
     warnings.extend(warn_of_units(hook).await);
 
     for warning in warnings {

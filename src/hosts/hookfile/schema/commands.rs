@@ -61,29 +61,18 @@ impl Hook {
         }
     }
 
-    /// Returns an error for each command with template braces, which nothing renders.
-    ///
-    /// The parser accepts such a hook, so that a cloud-config with it still boots, and so that a host
-    /// can still read the definition that it has stored.
-    pub fn list_literal_braces(&self) -> Vec<SettingWarning> {
-        // A site has rendered its commands, so the braces that remain are meant.
-        if !self.is_strict() || self.site.is_some() {
-            return Vec::new();
-        }
-
-        let to_error = |command: CommandText| {
-            let mistake = describe_braces(&command.name, &command.text)?;
+    /// Returns a mistake for each command with template braces, which nothing renders.
+    pub(super) fn list_literal_braces(&self) -> Vec<SettingWarning> {
+        let to_mistake = |command: CommandText| {
             Some(SettingWarning {
                 template: command.template,
                 setting: command.setting,
-                text: format!(
-                    "{mistake}; if the braces are for another program, set `strict: false`"
-                ),
+                text: describe_braces(&command.name, &command.text)?,
             })
         };
         self.list_commands()
             .into_iter()
-            .filter_map(to_error)
+            .filter_map(to_mistake)
             .collect()
     }
 }

@@ -88,8 +88,8 @@ pub struct Hook {
     pub once: bool,
     /// The setting `wait`, if the hook has it. Without it, some changes skip the default times.
     pub wait: Option<Wait>,
-    /// Warnings about valid settings that are probably mistakes. Their text is part of the hook's
-    /// stored identity, so add a new warning to [`Hook::list_warnings`] instead.
+    /// The mistakes that only the YAML text shows. Their text is part of the hook's stored identity, so add a
+    /// new mistake to [`Hook::list_refusals`] instead.
     pub warnings: Vec<&'static str>,
     /// The commands that are written as scripts of several lines, and so stop at their first failure.
     pub scripts: Vec<Script>,
@@ -471,11 +471,10 @@ fn list_scripts(mapping: &Node, hook: &Hook) -> Vec<Script> {
     texts.into_iter().map(to_script).collect()
 }
 
-/// Returns warnings about two likely mistakes:
+/// Finds two mistakes:
 ///
 /// - A placeholder in `key`, where it is never expanded.
 /// - An over-indented `user:` or `mode:` line, which YAML reads as part of the preceding value.
-///   This is not an error, because a script or template may really end with such a line.
 fn find_warnings(hook: &Node) -> Vec<&'static str> {
     const USER: &str = "`user:` at the end of another value does not set the hook's user; indent it like `key`, or set `user` too";
     const MODE: &str = "`mode:` at the end of a text does not set the file's mode; indent it like `dest`, or set `mode` too";

@@ -87,7 +87,8 @@ pub const HOOK_KEYS: &[HookKey] = &[
     default(Any, "show-output", Choice(&["root", "readers", "none"]), "root", "Users who see the output of a failed step, or of an event hook's \
         command, on other hosts: root, readers (of the hook's keys) or none."),
     default(Any, "strict", Switch, "true", "Refuse a type mistake in a template, such as arithmetic on the text of a key, and \
-        template braces in a command. A converted resource of confd is strict only with this setting."),
+        a recognized mistake in the hook, such as template braces in a command. \
+        A converted resource of confd is strict only with this setting."),
     default(Events, "debounce", Number, "0", "Time without further changes of a key before its latest change is handled, in \
         milliseconds or with a unit (0 = handle every change)."),
     default(Events, "initial", Switch, "false", "At start, run the command for every existing key (action get)."),

@@ -1,6 +1,5 @@
 //! Loads, parses and validates YAML hook definitions, from local files or from cluster keys.
 
-pub mod advice;
 pub mod announcer;
 pub mod commands;
 pub mod directory;
@@ -17,6 +16,7 @@ mod literal;
 pub mod locations;
 mod migrate;
 pub mod misplaced;
+mod mistakes;
 pub mod odd_key;
 pub mod opt_in;
 pub mod path_item;

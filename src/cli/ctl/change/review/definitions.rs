@@ -13,7 +13,6 @@ use oxetcd_base::yaml::read::read_first;
 use oxetcd_fleet::history::KeyDiff;
 use oxetcd_fleet::hook_keys::{GroupHost, HookGroup, hide_details, to_hook_name};
 use oxetcd_hookfile::leftovers::find_announced_service;
-use oxetcd_hookfile::schema::advice::list_advice;
 use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_hookfile::schema::key_hook::{KeyHookError, parse_key_hook};
 use oxetcd_hookfile::schema::path_item::find_item_node;
@@ -177,12 +176,12 @@ impl<'a> Checker<'a> {
             (Severity::Existing, Severity::Existing)
         };
 
-        let braces = definition.hook.list_literal_braces().into_iter();
+        let refusals = definition.hook.list_refusals().into_iter();
         let warnings = definition.hook.list_setting_warnings().into_iter();
-        let advice = list_advice(&definition.hook).into_iter();
+        let advice = definition.hook.list_advice().into_iter();
         let rated = warnings
             .map(|warning| (severity, warning))
-            .chain(braces.map(|mistake| (refusal, mistake)))
+            .chain(refusals.map(|mistake| (refusal, mistake)))
             .chain(advice.map(|warning| (Severity::Existing, warning)));
 
         for (severity, warning) in rated {

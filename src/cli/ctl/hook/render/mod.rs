@@ -210,7 +210,10 @@ impl HostRenderer<'_> {
         let CheckoutHook { hook, directory } = found;
         result.warnings = self.keys.warn_of_missing(hook);
         result.warnings.extend(hook.list_warnings());
-        if let Some(mistake) = hook.list_literal_braces().into_iter().next() {
+        result
+            .warnings
+            .extend(hook.list_advice().into_iter().map(|advice| advice.text));
+        if let Some(mistake) = hook.list_refusals().into_iter().next() {
             return Err(mistake.text);
         }
 

@@ -98,9 +98,9 @@ pub enum PlanError {
     /// reason.
     #[error("{0}: error: {1}")]
     User(String, UserError),
-    /// A command has template braces, which would stay literal. Holds the hook's name and the reason.
+    /// The hook has a recognized mistake, such as template braces in a command. Holds the hook's name and the reason.
     #[error("{0}: error: {1}")]
-    Braces(String, String),
+    Mistake(String, String),
 }
 
 impl HookPlan {
@@ -119,15 +119,15 @@ impl HookPlan {
     ///
     /// # Errors
     ///
-    /// [`PlanError::Braces`] if a command has template braces, and the errors of [`Self::resolve`].
+    /// [`PlanError::Mistake`] if the hook has a recognized mistake, and the errors of [`Self::resolve`].
     pub(super) fn new(
         name: &str,
         hook: &Hook,
         directory: &Path,
         state: &Path,
     ) -> Result<Self, PlanError> {
-        if let Some(mistake) = hook.list_literal_braces().into_iter().next() {
-            return Err(PlanError::Braces(name.to_owned(), mistake.text));
+        if let Some(mistake) = hook.list_refusals().into_iter().next() {
+            return Err(PlanError::Mistake(name.to_owned(), mistake.text));
         }
         Self::resolve(name, hook, directory, state)
     }

@@ -456,7 +456,7 @@ impl Service {
             status.started_at = Some(status::now());
             status.source_keys = hook.list_source_keys();
             status.inputs = hook.to_template_inputs();
-            status.setting_warnings = hook.list_reported_warnings();
+            status.setting_warnings = hook.list_warnings();
             status.source = hook.source.as_ref().map(KeySource::label);
             status.source_obstacle = None;
             status.is_outdated = false;

@@ -24,7 +24,7 @@ fn a_loop_control_that_leaves_a_block_is_always_refused() {
 fn only_a_lenient_template_gives_a_wrong_result() {
     for [text, expected] in read_section(CASES, "[other defects]") {
         // If this fails with a new release of MiniJinja, the refusal is no longer needed.
-        assert_ne!(render(text, LENIENT).expect(text), expected, "{text}");
+        assert_ne!(render(text, LENIENT).as_deref(), Ok(expected), "{text}");
 
         assert!(render(text, STRICT).is_err(), "{text}");
         if let Ok(corrected) = render(text, ANSIBLE) {

@@ -127,6 +127,8 @@ def test_the_dry_run_names_every_refused_hook_and_script(host):
         "b": "command: echo {{ version }}",
         "c": 'command: "date\\ndate"',
         "d": 'command: "set -e\\ndate"',
+        "e": "command: echo /srv/cache/${host}",
+        "f": f"templates: [{{dest: {host.folder}/f, inline: \"{{{{ '%.3d' | format(3) }}}}\"}}]",
     }.items():
         path = host.hook_file.with_name(f"{name}.yaml")
         path.write_text(f"key: /config/app\n{settings}\n")
@@ -135,7 +137,7 @@ def test_the_dry_run_names_every_refused_hook_and_script(host):
     done = dry_run(host)
 
     assert done.returncode == 1 and "+4" in done.stdout, done
-    for line in "a: error: ", "b: error: ", "app: note: `command`", "c: note: `command`":
+    for line in "a: error: ", "b: error: ", "e: error: ", "f: error: ", "app: note: `command`", "c: note: `command`":
         assert line in done.stderr
     assert "d: note" not in done.stderr
 

@@ -65,19 +65,25 @@ MISTAKES = [
     ("w1.yml", "w1.example.test.yml", "site.yaml:8", "no host reads"),
     ("name: web", "name: ENC[AES256_GCM,data:YQ==,iv:YQ==,tag:YQ==,type:str]", "vars.yml:2", "sops"),
     ("first\n{{ name }}", "$ANSIBLE_VAULT;1.1;AES256\n6162", "conf.j2:1", "ansible-vault"),
-    ("SHARED/b", "SHARED/${host}", "hook.yaml:6", "placeholder"),
     ("0600", "0644", "hook.yaml:9", "world-readable"),
     ("source-key: /config/app/conf", "mode: '0644'\n    inline: x{{ ls('/config/vault')[0].value }}", "hook.yaml:5", "secret /config/vault/password"),
     ("get('/config/app/value')", "get('/config/app/vaule')", "hook.yaml:12", "vaule"),
     ("value: one", "value: $ANSIBLE_VAULT;1.1;AES256", "site.yaml:6", "ansible-vault"),
     ("services: []", "min-healthy: 2", "hook.yaml:15", "no turn or reboot can begin"),
-    ("healthy-for: 0", "min-healthy: majority", "hook.yaml:18", "protects nothing"),
     ("copy: /config/app/value", "copy: /config/app/vaule", "hook.yaml:21", "has no value"),
     ("copy: /config/app/value", "copy: /config/app/hosts", "hook.yaml:21", "use `copy-dir`"),
     ("copy: /config/app/value", "copy: /config/vault/password", "hook.yaml:21", "world-readable"),
     ("dir: /config/app/hosts", "dir: /config/app/hots", "hook.yaml:22", "has no keys"),
     ("dir: /config/app/hosts", "dir: /config/vault", "hook.yaml:22", "secret /config/vault/password"),
+]
+
+# The same for the mistakes that are refused.
+REFUSALS = [
+    ("echo started", "echo {{ port }}", "hook.yaml:13", "braces stay literal"),
+    ("healthy-for: 0", "prepare: fetch {{ port }}", "hook.yaml:18", "braces stay literal"),
+    ("SHARED/b", "SHARED/${host}", "hook.yaml:6", "placeholder"),
     ("SHARED/e", "SHARED/%H", "hook.yaml:22", "placeholder"),
+    ("healthy-for: 0", "min-healthy: majority", "hook.yaml:18", "protects nothing"),
 ]
 
 
@@ -110,9 +116,9 @@ def test_each_mistake_gets_one_warning_at_its_line(programs, processes, api):
             missed.append(f"{new}: {lines}")
     assert not missed, "\n".join(missed)
 
-    for old, new, place in [("echo started", "echo {{ port }}", "hook.yaml:13"), ("healthy-for: 0", "prepare: fetch {{ port }}", "hook.yaml:18")]:
+    for old, new, place, words in REFUSALS:
         line = site.review(site.edit(old, new), status=REFUSED)[0]
-        assert f" {place}: " in line and "braces stay literal" in line
+        assert f" {place}: " in line and words in line
 
     refused = site.attempt("-o", "json", "apply", site.edit("{{ port }}", "{{ port + 'a' }}"), "--strict")
     [finding] = json.loads(refused.stdout)["findings"]

@@ -16,24 +16,43 @@ def run_for_output(*command):
     return done.returncode, done.stdout + done.stderr
 
 
-def test_a_hook_whose_text_ends_like_a_setting_runs_with_a_warning(programs, processes, start_cluster):
+@pytest.mark.parametrize(
+    ("settings", "text"),
+    [
+        ({"command": "echo ${host} >>runs"}, "one"),
+        ({"command": "echo >>runs \\\nuser: x\n"}, "one"),
+        ({"command": "echo >>runs"}, "one\nmode: 0600\n"),
+    ],
+    ids=["host", "user", "mode"],
+)
+def test_a_hook_with_a_mistake_runs_only_without_strict(programs, processes, start_cluster, settings, text):
     host = HookHost(programs, processes, "h", start_cluster(size=1, election_ms=None).members[0].client_url)
+    templates = [{"dest": str(host.file), "inline": text.replace("one", "{{ get('/config/app/value') }}")}]
     host.put("one")
-    text = "a: b\nmode: 0600\n"
-    host.configure(templates=[{"dest": str(host.file), "inline": text}], command="echo \\\nuser: x\n").start()
-    wait_for(lambda: host.read() == text, "the file is rendered")
-    status, said = run_for_output(*host.etcdctl, "hook", "check", "--dir", host.hook_file.parent)
-    assert status == 0
-    for warning in ("warning: `user:`", "warning: `mode:`"):
-        assert warning in said
-        wait_for(lambda warning=warning: warning in host.read_log(), "the log has the warning")
+    host.configure(templates=templates, verify=None, strict=False, **settings).start()
+    wait_for(lambda: host.read_status().get("successes"), "the hook has run")
+    host.hook("check", "--dir", host.hook_file.parent)
+    host.kill()
+
+    # A host is in this state after an upgrade from a release that has run the hook. Another hook keeps running.
+    host.configure(templates=templates, verify=None, **settings)
+    other = host.hook_file.with_name("other.yaml")
+    other.write_text("{key: /config/app, once: true, command: touch other-has-run}")
+    other.chmod(0o644)
+    host.hook("check", "--dir", host.hook_file.parent, status=1)
+    host.put("two")
+    host.start()
+    wait_for((host.folder / "other-has-run").exists, "the other hook runs")
+    wait_for(lambda: host.read_status().get("status") == "failing", "the refusal is reported")
+    assert host.file.read_text() == text
+    assert (host.folder / "runs").read_text().count("\n") == 1
 
 
 def test_valid_documents_are_not_refused(programs, folder):
     hook = ETCD + "  exec-watch:\n  - name: a\n    key: /a\n"
     for text, warning in [
-        (hook + "    command: a\n    environment:\n      a: b\n      user: c\n", "hook a: `user:`"),
-        (hook + "    command: >\n      a\n      user: c\n", "hook a: `user:`"),
+        (hook + "    command: a\n    environment:\n      a: b\n      user: c\n", "hook a will not run: `user:`"),
+        (hook + "    command: >\n      a\n      user: c\n", "hook a will not run: `user:`"),
         (hook + "    command: a\n    environment: {path: /etc/default/etcd}\n", None),
         (ETCD + "    proxy:\n", "coreos.etcd.proxy is null"),
         ("ca_file: &c /ca\n" + ETCD + "    cert-file: /c\n    key-file: /k\n    trusted-ca-file: *c\n", None),

@@ -55,7 +55,7 @@ def test_the_schema_agrees_with_validate(programs, schema, document, is_valid):
 
 
 def test_advice_on_a_hook_does_not_fail_validate(programs):
-    document = "#cloud-config\ncoreos: {hooks: [{name: a, key: /services/*, command: date, strict: false}]}"
+    document = "#cloud-config\ncoreos: {hooks: [{name: a, key: /services/*, command: date}]}"
     printed = run(programs / "etcd-cloudinit", "--validate", "--from-file", "-", stdin=document)
     assert "note: hook a: " in printed
 

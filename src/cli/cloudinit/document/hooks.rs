@@ -7,7 +7,7 @@
 use oxetcd_base::util::nearest::nearest;
 use oxetcd_base::yaml::node::{Entry, Located, Node, Value};
 use oxetcd_base::yaml::report::{Position, Report, quoted};
-use oxetcd_hookfile::schema::file::Hook;
+use oxetcd_hookfile::schema::file;
 use oxetcd_hookfile::schema::keys::{
     FILE_ITEM_KEYS, HOOK_KEYS, HookKey, Shape, TEMPLATE_ITEM_KEYS,
 };
@@ -68,16 +68,16 @@ pub(super) fn parse(node: &Node, skipped: &mut Vec<String>, report: &mut Report)
 
     let position = node.position.without_column();
     let shown = name.as_ref().map_or("without a name", |name| &name.value);
-    let checked = oxetcd_hookfile::schema::file::from_node(&mapping);
+    let checked = file::from_node(&mapping);
     // Only the hook service refuses such a hook, so that the rest of the document still applies.
-    for mistake in checked.iter().flat_map(Hook::list_refusals) {
+    for mistake in checked.iter().flat_map(file::Hook::list_refusals) {
         report.warning(
             position,
             format!("hook {shown} will not run: {}", mistake.text),
         );
     }
     // Report advice as notes, because a warning would change the exit status of `--validate`.
-    for advice in checked.iter().flat_map(Hook::list_advice) {
+    for advice in checked.iter().flat_map(file::Hook::list_advice) {
         report.note(position, format!("hook {shown}: {}", advice.text));
     }
 

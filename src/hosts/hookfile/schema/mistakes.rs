@@ -23,12 +23,25 @@ impl Hook {
         mistakes
     }
 
-    /// Returns the mistakes that `strict: false` lets pass. They never fail a check, even with `--strict`.
+    /// Returns the mistakes that `strict: false` lets pass, and the keys that look like mistakes. Working hooks
+    /// can have both, so advice never fails a check, even with `--strict`.
     pub fn list_advice(&self) -> Vec<SettingWarning> {
-        if self.is_strict() {
+        if self.site.is_some() {
             return Vec::new();
         }
-        self.list_written_mistakes()
+
+        // Other programs choose the names of keys, so only the store can tell whether an odd one is wrong.
+        let keys = self.list_keys().filter(|key| !has_variable(key));
+        let odd_keys = keys.filter_map(|key| warn_of_odd_key(key));
+        let mut advice = Vec::from_iter(odd_keys.map(to_key_mistake));
+        if !self.is_strict() {
+            advice.extend(self.list_written_mistakes());
+        }
+        advice
+    }
+
+    fn list_keys(&self) -> impl Iterator<Item = &String> {
+        [&self.key].into_iter().chain(&self.more_keys)
     }
 
     /// Lists the mistakes of a hand-written hook. A site has checks of its own, and generates its hooks.
@@ -40,16 +53,11 @@ impl Hook {
         let mut texts = Vec::from_iter(self.warnings.iter().map(|text| (*text).to_owned()));
         // That mistake has better advice for the host's name.
         if !self.warnings.contains(&HOST_IN_KEY) {
-            let keys = [&self.key].into_iter().chain(&self.more_keys);
+            let keys = self.list_keys().filter(|key| has_variable(key));
             texts.extend(keys.filter_map(|key| warn_of_odd_key(key)));
         }
 
-        let to_mistake = |text| SettingWarning {
-            template: None,
-            setting: "key",
-            text,
-        };
-        let mut mistakes = Vec::from_iter(texts.into_iter().map(to_mistake));
+        let mut mistakes = Vec::from_iter(texts.into_iter().map(to_key_mistake));
         mistakes.extend(self.list_literal_braces());
         mistakes.extend(self.list_value_mistakes());
         mistakes
@@ -131,6 +139,14 @@ impl Hook {
             ));
         }
         None
+    }
+}
+
+fn to_key_mistake(text: String) -> SettingWarning {
+    SettingWarning {
+        template: None,
+        setting: "key",
+        text,
     }
 }
 
@@ -237,6 +253,15 @@ mod tests {
     }
 
     #[test]
+    fn a_key_that_may_exist_gets_only_advice() {
+        let hook = parse("key: /hosts/*\ncommand: id").expect("a hook");
+        assert_eq!(
+            (hook.list_refusals().len(), hook.list_advice().len()),
+            (0, 1)
+        );
+    }
+
+    #[test]
     fn strict_decides_between_a_refusal_and_advice() {
         for text in [
             "key: /a\ncommand: rm -rf /srv/cache/${host}",
@@ -247,7 +272,6 @@ mod tests {
             "key: /a\nrestart: a\nservices: []\nmin-healthy: 2",
             "key: /hosts/$hostname\ncommand: id",
             "key: /hosts/$HOSTNAME\ncommand: id",
-            "key: /hosts/*\ncommand: id",
         ] {
             for (setting, expected) in [("", (1, 0)), ("strict: false\n", (0, 1))] {
                 let hook = parse(&format!("{setting}{text}\n")).expect(text);

@@ -291,10 +291,60 @@ scenario_hooks_first() { # optional
   hooks_run 'mv /root/hooks.d/* /etc/etcd/hooks.d; rm -r /root/hooks.d'
 }
 
+# Both units pass `systemctl restart`, and then end. The first reaches its start limit, and a reload kills the second.
+scenario_hooks_command_units() {
+  local unit
+  hooks_start_unit limited 'cat /etc/limited.conf' ExecStartPre= ExecStart= Restart=always RestartSec=0 \
+    "ExecStart=/bin/sh -c 'sh /root/limited.sh start && exec sleep infinity'" '[Unit]' StartLimitIntervalSec=1h
+  hooks_add_copy limited 'command: systemctl restart limited' 'healthy-for: 0' 'on-failure: rollback'
+  hooks_start_unit killed 'cat /etc/killed.conf' ExecReload= "ExecReload=/bin/sh -c 'sh /root/killed.sh reload || kill -9 \$MAINPID'"
+  hooks_add_copy killed 'command: systemctl reload killed' 'on-failure: rollback'
+
+  for unit in limited killed; do
+    within 60 hooks_has_successes "$unit" 1
+    print_failure 5 hooks_run "etcdctl set /$unit/value bad --undo-on-failure" >/dev/null
+    is 1 hooks_run "systemctl is-active --quiet $unit && cat /etc/$unit.conf"
+    hooks_remove "$unit"
+  done
+}
+
+scenario_hooks_created_unit() {
+  hooks_set /created/value bad
+  hooks_add created <<'HOOK'
+key: /created
+files:
+  - {dest: /etc/created.conf, copy: /created/value}
+  - dest: /etc/systemd/system/created.service
+    inline: |
+      [Service]
+      ExecStart=/bin/sleep infinity
+      [Install]
+      WantedBy=multi-user.target
+  - dest: /etc/systemd/system/created.timer
+    inline: |
+      [Timer]
+      OnCalendar=yearly
+      [Install]
+      WantedBy=timers.target
+check: test -s /etc/created.conf
+restart: [created, created.timer]
+verify: systemctl is-enabled created && touch /run/created.was-enabled && ! grep bad /etc/created.conf
+verify-timeout: 2
+healthy-for: 0
+HOOK
+  within 60 hooks_has_status created 'rolled back'
+  within 60 hooks_run 'test -e /run/created.was-enabled && ! systemctl is-active created created.timer && ! find /etc/systemd/system | grep created'
+
+  hooks_set /created/value good
+  within 90 hooks_has_status created 'up to date'
+  hooks_run 'for unit in created created.timer; do systemctl is-active $unit; systemctl is-enabled $unit; done' >/dev/null
+  hooks_remove created
+}
+
 scenario_hooks_futile_actions() {
-  hooks_start_unit dnsmasq true
-  hooks_run 'echo "{key: /ready, reload: dnsmasq, files: [{dest: /etc/dnsmasq.conf, copy: /ready}]}" >/root/dns.yaml'
-  says "$(hooks_run 'etcdctl hook check /root/dns.yaml 2>&1')" 'does not read its configuration'
+  hooks_start_unit dnsmasq 'cat /etc/dnsmasq.conf'
+  hooks_add_copy dnsmasq 'reload: dnsmasq' 'healthy-for: 0'
+  hooks_wait_for dnsmasq 'start 1'
 
   hooks_run 'echo "{key: /ready, restart: apt-daily}" >/root/job.yaml'
   says "$(hooks_run 'etcdctl hook check /root/job.yaml 2>&1')" 'inactive oneshot unit'

@@ -265,6 +265,11 @@ pub(super) fn list_repairs(rollout: &ListedRollout, halt: &ListedHalt) -> Vec<St
         None => "the keys or the hook file",
     };
     let resume = format_resume(&rollout.group);
+    if let Some(time) = halt.retry_at.and_then(format_time) {
+        lines.push(format!(
+            "writes of other keys have not helped, so further ones are tried from {time} on; to try sooner, write with --wait, or resume"
+        ));
+    }
     lines.push(format!(
         "correct {source}; if the host was at fault, try the same values again: {resume}"
     ));

@@ -115,6 +115,10 @@ pub struct ListedHalt {
     /// halt then blocks only the hosts whose hook file might contain the same mistake.
     #[serde(default)]
     pub is_of_file: bool,
+    /// The Unix time, in seconds, until which writes of other keys are not tried, because such tries
+    /// have failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retry_at: Option<u64>,
     /// The `etcdctl` command that ends the halt, for display in the web console.
     #[serde(default)]
     pub resume_command: String,

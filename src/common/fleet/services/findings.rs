@@ -137,10 +137,14 @@ fn explain_halt(service: &ServiceFacts, rollout: &ListedRollout, halt: &ListedHa
     } else if let Some((purpose, command)) = halt.advise_last_good() {
         finding = finding.advise(&purpose, command);
     }
-    finding.advise_details(&halt.host).advise(
-        "to try the same values again after a repair",
-        format_resume(&rollout.group),
-    )
+
+    let purpose = match halt.retry_at {
+        Some(_) => "to try again at once, because earlier failures delay the next try",
+        None => "to try the same values again after a repair",
+    };
+    finding
+        .advise_details(&halt.host)
+        .advise(purpose, format_resume(&rollout.group))
 }
 
 /// Explains why the last change is an undo, if a failure led to it.

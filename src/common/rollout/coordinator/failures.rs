@@ -8,6 +8,7 @@ use oxetcd_fleet::rollout::state::{
 };
 use oxetcd_fleet::rollout::{Cause, EarlierHealth, Group, HookFacts, Phase, TurnStep, View};
 
+use super::backoff;
 use super::observations::Evidence;
 use super::redundancy::{Member, list_members};
 use super::rules::Rule;
@@ -87,11 +88,15 @@ pub(super) fn record_failure(
         // may have resumed the rollout since the first report.
         failure = known.clone();
     } else {
-        let halt = Halt {
+        let mut halt = Halt {
             revision: before.next_revision(),
             step: report.facts.failed_step.clone(),
             ..rollout.describe_halt(host, view, report.reason, now)
         };
+        if blame == Blame::Change(HaltKind::FailedTurn) {
+            let history = evidence.observed.history;
+            halt.backoff = Some(backoff::count_failure(group, rollout, old, &halt, history));
+        }
         failure.set_aside = act_on_blame(rollout, blame, halt);
 
         let has_failed_hold = old.hook.pace.is_some() && report.step() == TurnStep::Hold;

@@ -69,10 +69,10 @@ impl Queue<'_> {
                 .values()
                 .flat_map(|participant| &participant.hook.keys),
         );
-        let ended_halt = rollout
-            .halts()
-            .next()
-            .filter(|halt| halt.fixed_at.is_some());
+        let ended_halt = match rollout.active_halt() {
+            Some(_) => None,
+            None => rollout.ended_halt.as_ref(),
+        };
         let last_change = self
             .state
             .changes
@@ -194,6 +194,7 @@ fn list_halt(group: &Group, halt: &Halt) -> ListedHalt {
         output: unless_empty(&halt.output),
         is_proven: halt.hook.trust.is_trusted(),
         is_of_file: halt.is_of_file,
+        retry_at: halt.retry_at(),
         resume_command: format_resume(group),
         is_output_withheld: false,
         suspects: None,

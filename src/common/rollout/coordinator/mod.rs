@@ -6,7 +6,7 @@
 //!
 //! 1. Record what the hosts report about their services (`health`, `redundancy`, `roles`, `watch`)
 //!    and their load balancers (`followers`), and note new key changes (`history`).
-//! 2. Execute the request. It is a hook's turn request or result (`steps`, `failures`), a
+//! 2. Execute the request. It is a hook's turn request or result (`steps`, `failures`, `backoff`), a
 //!    drain (`drains`) or an operator's command (`operator`, `pauses`, `restarts`).
 //! 3. Record whether each service's primary is known (`primary`), which rollouts have finished and
 //!    which hosts are back in service (`completion`), and decide the outcome of each change (`changes`).
@@ -14,6 +14,7 @@
 //! The `queue` of waiting hosts is computed only from replicated state, so any member can explain
 //! why a host is waiting.
 
+mod backoff;
 mod changes;
 mod completion;
 mod drains;
@@ -120,10 +121,14 @@ impl Coordinator {
             watch::observe(&mut state, &evidence, &mut self.timers);
         }
 
+        // Do this both before and after the request, because a correction must not be refused, and
+        // a step can end a delay.
+        backoff::observe(&mut state, observed);
         let answer = match request {
             Some(request) => carry_out(&mut state, &evidence, request)?,
             None => Answer::accepted(),
         };
+        backoff::observe(&mut state, observed);
 
         primary::observe(&mut state, before, &evidence, &mut self.timers);
         if self.has_fresh_reports {
@@ -315,7 +320,9 @@ fn carry_out_change(
         Change::Forget(host) => operator::forget(state, evidence, host),
         Change::Probe(group) => {
             let revision = state.next_revision();
-            state.rollouts.get_mut(group).ok_or(Refusal::Unknown)?.probe = revision;
+            let rollout = state.rollouts.get_mut(group).ok_or(Refusal::Unknown)?;
+            rollout.probe = revision;
+            backoff::end_delay(rollout);
         }
     }
 

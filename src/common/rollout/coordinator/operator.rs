@@ -25,6 +25,7 @@ pub(super) fn resume(state: &mut FleetState, group: &Group, seen: u64) -> Result
         .active_halt()
         .is_some_and(|halt| halt.revision <= seen)
     {
+        rollout.set_backoff(None);
         rollout.end_halt();
     }
     rollout.update_participants(|participant| {

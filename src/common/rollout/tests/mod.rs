@@ -1,6 +1,7 @@
 //! The rules, case by case.
 
 mod assignments;
+mod backoff;
 mod blame;
 mod followers;
 mod halts;

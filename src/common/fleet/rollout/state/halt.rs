@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::backoff::Backoff;
 use super::participant::HookSettings;
 use crate::rollout::View;
 
@@ -38,6 +39,9 @@ pub struct Halt {
     /// If set, the halt blocks only the hosts whose hook file is the failed file or is in
     /// `suspect_files`.
     pub is_of_file: bool,
+    /// The record of the failed tries, if this halt is due to a failed turn.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backoff: Option<Backoff>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,7 +63,17 @@ pub enum HaltKind {
 }
 
 impl Halt {
-    /// Returns whether this halt forbids a version of the keys.
+    /// Returns the Unix time until which this halt lasts even if other keys are written.
+    pub fn retry_at(&self) -> Option<u64> {
+        self.backoff.as_ref()?.retry_at
+    }
+
+    /// Returns whether `host` must not apply `view`, a version of the keys.
+    pub(crate) fn forbids(&self, host: &str, view: &View) -> bool {
+        (self.blocks(view) || self.retry_at().is_some()) && !self.exempts(host, view)
+    }
+
+    /// Returns whether a version of the keys has the failed values, or may have them.
     pub fn blocks(&self, view: &View) -> bool {
         // Block older versions too, because they may already contain the bad value.
         if view.index <= self.view.index {

@@ -14,7 +14,7 @@ impl Rollout {
     /// [`Self::find_prohibition`], which exempts the host from a halt in more cases.
     pub fn find_halt(&self, host: &str, view: &View) -> Option<Obstacle> {
         self.halts()
-            .find(|halt| halt.blocks(view) && !halt.exempts(host, view))
+            .find(|halt| halt.forbids(host, view))
             .map(to_obstacle)
     }
 
@@ -57,10 +57,9 @@ impl Rollout {
             let needs_recovery = halt.cause == HaltKind::FailedRecovery
                 && availability == Availability::Down
                 && wanted.has_values_of(&halt.view);
-            let is_forbidden = halt.blocks(wanted) && !halt.exempts(host, wanted);
             !has_other_file
                 && !needs_recovery
-                && (is_forbidden || self.has_other_keys(halt, host, hook))
+                && (halt.forbids(host, wanted) || self.has_other_keys(halt, host, hook))
         };
         if let Some(halt) = self.halts().find(binds)
             && !self.wants_fleet_values(participant)

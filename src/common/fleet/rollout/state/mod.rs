@@ -4,6 +4,7 @@
 //! The records are stored as JSON (see `table`). A new field needs a default. A new enum variant
 //! needs a new cluster version, because members of an earlier release could not read it.
 
+mod backoff;
 mod change;
 mod follower;
 mod halt;
@@ -21,6 +22,7 @@ use serde::{Deserialize, Serialize};
 use oxetcd_base::access::site_layout;
 use oxetcd_base::api::Api;
 
+pub use self::backoff::Backoff;
 pub use self::change::{ChangeRecord, CoveredHooks, ExposedHooks, Replacement, TrialState};
 pub use self::follower::{FollowerName, FollowerPresence, FollowerRecord};
 pub use self::halt::{Halt, HaltKind};

@@ -12,6 +12,7 @@
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
+use super::backoff::Backoff;
 use super::halt::Halt;
 use super::installed::{Files, Watch};
 use super::participant::Participant;
@@ -258,16 +259,25 @@ impl Rollout {
         }
     }
 
-    /// Halts the rollout, replacing any active halt. If newer values have already fixed the
-    /// failure, the rollout continues instead, and `halt` is only stored in `ended_halt`.
+    /// Halts the rollout, replacing any active halt. If newer values may have fixed the failure,
+    /// and their try is due, the rollout continues instead, and `halt` is only stored in `ended_halt`.
     pub(crate) fn halt(&mut self, halt: Halt) {
-        if halt.fixed_at.is_some() {
+        if halt.fixed_at.is_some() && halt.retry_at().is_none() {
             self.ended_halt = Some(halt);
             self.end_halt();
         } else {
             self.state = RolloutState::Halted {
                 halt: Box::new(halt),
             };
+        }
+    }
+
+    /// Replaces the backoff of the latest halt. That ends a halt which only its delay has kept active.
+    pub fn set_backoff(&mut self, backoff: Option<Backoff>) {
+        if let Some(halt) = self.active_halt().cloned() {
+            self.halt(Halt { backoff, ..halt });
+        } else if let Some(halt) = &mut self.ended_halt {
+            halt.backoff = backoff;
         }
     }
 
@@ -302,6 +312,8 @@ impl Rollout {
         // them look like a fix.
         if let RolloutState::Halted { halt } = &mut self.state {
             halt.view.index = index.saturating_sub(1);
+            halt.fixed_at = None;
+            halt.backoff = None;
         }
 
         self.narrow();

@@ -1,0 +1,206 @@
+//! Delays the tries of values that keep failing.
+//!
+//! Any write of a hook's keys may be the correction, so it ends a halt, and the failed host tries
+//! it. If that fails too while the failed values remain, the halt lasts for a growing delay, whatever
+//! else is written. These events end the delay:
+//!
+//! - A key that had a failed value is written, or the hook's file is edited.
+//! - Somebody waits for the hosts, or undoes a change.
+//! - The failed host passes, or has nothing to lose because its rollback has failed.
+
+use std::collections::BTreeSet;
+
+use oxetcd_fleet::rollout::history::{ChangeHistory, KeyChange};
+use oxetcd_fleet::rollout::state::{Backoff, FleetState, Halt, Participant, Rollout};
+use oxetcd_fleet::rollout::{Group, KeyScope, Phase};
+
+use super::observations::Observations;
+
+/// The shortest first delay. Each further failure doubles the delay.
+const DELAY_SECONDS_MIN: u64 = 30;
+
+const DELAY_SECONDS_MAX: u64 = 60 * 60;
+
+/// The ratio of the first delay to the duration of the failed try.
+const DELAY_FACTOR: u64 = 10;
+
+/// The number of writes of one key that count as corrections. A key that changes more often, and
+/// never helps, was probably written at the time of the bad value only by chance.
+const CORRECTIONS_MAX: u8 = 10;
+
+/// The maximum number of keys whose writes are counted. Each write of a further key is a correction.
+const COUNTED_KEYS_MAX: usize = 256;
+
+/// Returns the backoff for `halt`, which a failed turn of `failed` has caused.
+pub(super) fn count_failure(
+    group: &Group,
+    rollout: &Rollout,
+    failed: &Participant,
+    halt: &Halt,
+    history: &dyn ChangeHistory,
+) -> Backoff {
+    let scope = halt.hook.scope(group);
+    let index = halt.view.index;
+    let last_passed = failed.installed.index.unwrap_or(0);
+
+    let earlier = rollout.halts().next();
+    let earlier = earlier.filter(|earlier| last_passed <= earlier.view.index);
+    let mut backoff = earlier
+        .and_then(|earlier| earlier.backoff.clone())
+        .unwrap_or_default();
+    backoff.retry_at = None;
+
+    // Leave out a try that has begun before the last correction, because it lacked that correction.
+    if index <= backoff.corrected_after {
+        return backoff;
+    }
+
+    if backoff.failures == 0 {
+        backoff.last_passed = last_passed;
+        backoff.first_failed = index;
+    }
+    backoff.failures = backoff.failures.saturating_add(1);
+    note_changes(&mut backoff, &scope, history);
+
+    // A client that waits for the hosts sends a probe right after its write.
+    let turn_revision = failed.turn().map_or(0, |turn| turn.revision);
+    let has_awaited_write = rollout.probe > turn_revision || index <= backoff.urgent_after;
+    if backoff.failures < 2 || has_awaited_write {
+        return backoff;
+    }
+
+    let is_unchanged = |key: &String| backoff.rewrites.get(key) <= Some(&CORRECTIONS_MAX);
+    let keeps_failed_value = list_failed_keys(&backoff, &scope, history)
+        .iter()
+        .any(is_unchanged);
+    if keeps_failed_value || failed.has_edited_file() {
+        let duration = halt.time.saturating_sub(failed.attempt.began.at);
+        backoff.retry_at = Some(halt.time + to_delay(duration, backoff.failures));
+    }
+    backoff
+}
+
+/// Ends each delay that is over, or that an event has cut short.
+pub(super) fn observe(state: &mut FleetState, observed: &Observations<'_>) {
+    for (group, rollout) in &state.rollouts.clone() {
+        let Some(halt) = rollout.halts().next() else {
+            continue;
+        };
+        let Some(backoff) = &halt.backoff else {
+            continue;
+        };
+
+        let updated = update(group, rollout, halt, backoff.clone(), observed);
+        if updated.as_ref() != Some(backoff) {
+            state.rollouts[group].set_backoff(updated);
+        }
+    }
+}
+
+/// Lets the failed host try the newest keys at once, because a client waits for them.
+pub(super) fn end_delay(rollout: &mut Rollout) {
+    if let Some(backoff) = rollout.active_halt().and_then(|halt| halt.backoff.clone()) {
+        rollout.set_backoff(Some(Backoff {
+            retry_at: None,
+            ..backoff
+        }));
+    }
+}
+
+/// Returns the present state of `backoff`, or `None` if the failures have ended.
+fn update(
+    group: &Group,
+    rollout: &Rollout,
+    halt: &Halt,
+    mut backoff: Backoff,
+    observed: &Observations<'_>,
+) -> Option<Backoff> {
+    let failed = rollout.participants.get(&halt.host)?;
+    let last_passed = failed.installed.index.unwrap_or(0);
+    let has_passed = last_passed.max(rollout.succeeded_index()) > halt.view.index;
+    if has_passed || failed.hook.file != halt.hook.file {
+        return None;
+    }
+
+    note_changes(&mut backoff, &halt.hook.scope(group), observed.history);
+
+    // The upper bound ends a delay that was set by a leader whose clock was ahead.
+    let now = observed.unix_time;
+    let is_pending = backoff
+        .retry_at
+        .is_some_and(|time| now < time && time <= now + DELAY_SECONDS_MAX);
+    if !is_pending || failed.phase() == Phase::Failed {
+        backoff.retry_at = None;
+    }
+    Some(backoff)
+}
+
+/// Looks for corrections and urgent changes among those that `backoff` does not account for yet.
+fn note_changes(backoff: &mut Backoff, scope: &KeyScope, history: &dyn ChangeHistory) {
+    let new = history
+        .list_changes(backoff.last_change)
+        .filter(|change| change.api == scope.api)
+        .take_while(|change| change.since >= backoff.first_failed)
+        .filter(|change| change.is_watched_by(scope));
+    let new = Vec::from_iter(new);
+    if new.is_empty() {
+        return;
+    }
+
+    let failed_keys = list_failed_keys(backoff, scope, history);
+    for change in new.iter().rev() {
+        backoff.last_change = change.id;
+
+        if change.undo_on_failure || change.undoes.is_some() {
+            backoff.urgent_after = change.since;
+            backoff.retry_at = None;
+        }
+        if count_rewrites(backoff, change, &failed_keys) {
+            backoff.corrected_after = change.since;
+            backoff.failures = 0;
+            backoff.retry_at = None;
+        }
+    }
+}
+
+/// Counts the `failed_keys` that `change` writes, and returns whether it may be a correction.
+fn count_rewrites(
+    backoff: &mut Backoff,
+    change: &KeyChange,
+    failed_keys: &BTreeSet<String>,
+) -> bool {
+    let mut is_correction = false;
+
+    for key in change.keys.keys().filter(|key| failed_keys.contains(*key)) {
+        let known = backoff.rewrites.get(key);
+        let count = known.map_or(1, |count| count.saturating_add(1));
+        if known.is_some() || backoff.rewrites.len() < COUNTED_KEYS_MAX {
+            backoff.rewrites.insert(key.clone(), count);
+        }
+        is_correction |= count <= CORRECTIONS_MAX;
+    }
+    is_correction
+}
+
+/// Lists the keys that were written between the last success and the first failure.
+fn list_failed_keys(
+    backoff: &Backoff,
+    scope: &KeyScope,
+    history: &dyn ChangeHistory,
+) -> BTreeSet<String> {
+    history
+        .list_changes(0)
+        .filter(|change| change.api == scope.api)
+        .skip_while(|change| change.since >= backoff.first_failed)
+        .take_while(|change| change.since >= backoff.last_passed)
+        .flat_map(|change| change.keys.into_keys())
+        .filter(|key| scope.watches(scope.api, key))
+        .collect()
+}
+
+/// Returns the delay in seconds after the second or a later failure, whose try took `duration` seconds.
+fn to_delay(duration: u64, failures: u8) -> u64 {
+    let first = duration.saturating_mul(DELAY_FACTOR).max(DELAY_SECONDS_MIN);
+    let growth = 2_u64.saturating_pow(u32::from(failures) - 2);
+    first.saturating_mul(growth).min(DELAY_SECONDS_MAX)
+}

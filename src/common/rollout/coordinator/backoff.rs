@@ -9,6 +9,7 @@
 //! - The failed host passes, or has nothing to lose because its rollback has failed.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use oxetcd_fleet::rollout::history::{ChangeHistory, KeyChange};
 use oxetcd_fleet::rollout::state::{Backoff, FleetState, Halt, Participant, Rollout};
@@ -30,6 +31,10 @@ const CORRECTIONS_MAX: u8 = 10;
 
 /// The maximum number of keys whose writes are counted. Each write of a further key is a correction.
 const COUNTED_KEYS_MAX: usize = 256;
+
+/// The maximum number of changes with failed values. Beyond that, no try is delayed, because a
+/// correction could not be recognized.
+const FAILED_CHANGES_MAX: usize = 256;
 
 /// Returns the backoff for `halt`, which a failed turn of `failed` has caused.
 pub(super) fn count_failure(
@@ -56,7 +61,7 @@ pub(super) fn count_failure(
     }
 
     if backoff.failures == 0 {
-        backoff.last_passed = last_passed;
+        backoff.failed_changes = list_last_changes(last_passed..index, &scope, history);
         backoff.first_failed = index;
     }
     backoff.failures = backoff.failures.saturating_add(1);
@@ -64,7 +69,12 @@ pub(super) fn count_failure(
 
     // A client that waits for the hosts sends a probe right after its write.
     let turn_revision = failed.turn().map_or(0, |turn| turn.revision);
-    let has_awaited_write = rollout.probe > turn_revision || index <= backoff.urgent_after;
+    let is_probed = rollout.probe > turn_revision;
+    let has_awaited_write = index <= backoff.urgent_after
+        || is_probed
+            && list_changes_from(index, 0, &scope, history)
+                .next()
+                .is_some();
     if backoff.failures < 2 || has_awaited_write {
         return backoff;
     }
@@ -137,11 +147,7 @@ fn update(
 
 /// Looks for corrections and urgent changes among those that `backoff` does not account for yet.
 fn note_changes(backoff: &mut Backoff, scope: &KeyScope, history: &dyn ChangeHistory) {
-    let new = history
-        .list_changes(backoff.last_change)
-        .filter(|change| change.api == scope.api)
-        .take_while(|change| change.since >= backoff.first_failed)
-        .filter(|change| change.is_watched_by(scope));
+    let new = list_changes_from(backoff.first_failed, backoff.last_change, scope, history);
     let new = Vec::from_iter(new);
     if new.is_empty() {
         return;
@@ -182,20 +188,54 @@ fn count_rewrites(
     is_correction
 }
 
+/// Lists the IDs of the last change of each key in `scope` between two store indexes.
+fn list_last_changes(
+    indexes: Range<u64>,
+    scope: &KeyScope,
+    history: &dyn ChangeHistory,
+) -> Vec<u64> {
+    let mut keys = BTreeSet::new();
+    let mut ids = Vec::new();
+
+    let changes = list_changes_from(indexes.start, 0, scope, history);
+    for change in changes.filter(|change| change.since < indexes.end) {
+        let known_count = keys.len();
+        keys.extend(change.keys.into_keys());
+        if keys.len() > known_count {
+            ids.push(change.id);
+        }
+        if ids.len() > FAILED_CHANGES_MAX {
+            return Vec::new();
+        }
+    }
+    ids
+}
+
 /// Lists the keys that were written between the last success and the first failure.
 fn list_failed_keys(
     backoff: &Backoff,
     scope: &KeyScope,
     history: &dyn ChangeHistory,
 ) -> BTreeSet<String> {
-    history
-        .list_changes(0)
-        .filter(|change| change.api == scope.api)
-        .skip_while(|change| change.since >= backoff.first_failed)
-        .take_while(|change| change.since >= backoff.last_passed)
+    let ids = backoff.failed_changes.iter();
+    ids.filter_map(|id| history.find_change(*id))
         .flat_map(|change| change.keys.into_keys())
         .filter(|key| scope.watches(scope.api, key))
         .collect()
+}
+
+/// Lists the changes of `scope` that follow both the store index `index` and the change `id`, newest first.
+fn list_changes_from(
+    index: u64,
+    id: u64,
+    scope: &KeyScope,
+    history: &dyn ChangeHistory,
+) -> impl Iterator<Item = KeyChange> {
+    history
+        .list_changes(id)
+        .filter(|change| change.api == scope.api)
+        .take_while(move |change| change.since >= index)
+        .filter(|change| change.is_watched_by(scope))
 }
 
 /// Returns the delay in seconds after the second or a later failure, whose try took `duration` seconds.

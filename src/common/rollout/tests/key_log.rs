@@ -48,7 +48,8 @@ impl ChangeHistory for KeyLog {
     }
 
     fn find_change(&self, id: u64) -> Option<KeyChange> {
-        self.changes.iter().find(|change| change.id == id).cloned()
+        let position = usize::try_from(id).ok()?.checked_sub(1)?;
+        self.changes.get(position).cloned()
     }
 
     fn has_untracked_change(&self, scope: &KeyScope, after: u64) -> bool {

@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 #[serde(default)]
 pub struct Backoff {
     pub failures: u8,
-    /// The index of the keys that the failed host had last passed with. The keys written after it,
-    /// up to `first_failed`, have the failed values.
-    pub last_passed: u64,
+    /// The IDs of the changes that have written the failed values: the last change of each key between
+    /// the failed host's last success and `first_failed`.
+    pub failed_changes: Vec<u64>,
     /// The index of the keys in the first of the failed tries.
     pub first_failed: u64,
     /// The number of later writes of each key that had a failed value.

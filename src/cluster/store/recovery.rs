@@ -5,8 +5,9 @@
 //! the first. The new numbers are therefore derived from the wall clock.
 
 use super::mvcc::Revision;
-use super::{History, Store, WallTime};
+use super::{ClusterTime, Error, History, Path, Store, WallTime};
 use crate::migrate::Rule;
+use crate::tree::reserved::RECOVERED;
 
 /// The amount by which a recovery advances the index or revision if it cannot derive the new value
 /// from the wall clock.
@@ -81,6 +82,27 @@ impl Store {
         has_clock
     }
 
+    /// Records the reading of the cluster's clock at a restore or recovery. The clock stands still until
+    /// the new cluster starts.
+    ///
+    /// # Errors
+    ///
+    /// A client of an earlier release has created a directory in the place of that record.
+    pub fn mark_recovery(&mut self) -> Result<(), Error> {
+        let reading = self.clock.as_nanos().to_string();
+        self.write(&to_recovered_path(), reading.into()).map(drop)
+    }
+
+    /// Returns the cluster time at which the cluster started after its last restore or recovery.
+    pub fn find_recovery_time(&self) -> Option<ClusterTime> {
+        let node = self.tree.get(&to_recovered_path())?;
+        let reading = str::from_utf8(node.value.as_ref()?.as_ref())
+            .ok()?
+            .parse()
+            .ok()?;
+        Some(ClusterTime::from_nanos(reading))
+    }
+
     /// Returns the new value of a counter (the v3 revision or the audit record ID) after a recovery
     /// at the time `now`. The counter jumps ahead of `current`, because the cluster may have issued
     /// higher values that the recovered data lacks.
@@ -149,6 +171,10 @@ impl Store {
     fn revision(&self) -> u64 {
         self.keyspace().revision().unsigned_abs()
     }
+}
+
+fn to_recovered_path() -> Path {
+    Path::parse(RECOVERED).unwrap_or_else(|error| unreachable!("the constant is a path: {error}"))
 }
 
 /// Chooses the v3 revision from which a recovered store continues. It must exceed every revision

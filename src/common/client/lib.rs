@@ -66,7 +66,7 @@ pub use fault::Fault;
 pub use fleet::FleetError;
 pub use history::HistoryError;
 pub use hook_keys::HookKeysError;
-pub use probe::is_v2_lock_free;
+pub use probe::{fetch_time_since_recovery, is_v2_lock_free};
 pub use records::RecordError;
 pub use redirect::resolve_location;
 pub use refusal::Refusal;

@@ -1,5 +1,7 @@
 //! Reads that explain a result: what the caller may not see, and what another key has.
 
+use std::time::Duration;
+
 use super::{Answer, Client, Error, Get, Request};
 
 #[doc(hidden)]
@@ -47,4 +49,22 @@ pub async fn is_v2_lock_free(client: &Client, name: &str) -> Result<bool, Error>
 
     let queue: serde_json::Value = serde_json::from_slice(&response.body).unwrap_or_default();
     Ok(response.is_success() && queue["isEmpty"] == true)
+}
+
+/// Returns how long the cluster has run since its last restore or recovery. Returns `None` if it has
+/// had none, or does not tell.
+///
+/// # Errors
+///
+/// The errors of [`Client::send`], or the response of a member that is unavailable.
+#[doc(hidden)]
+pub async fn fetch_time_since_recovery(client: &Client) -> Result<Option<Duration>, Error> {
+    let response = client.send(&Request::page("/v2/locks/queue")).await?;
+    if response.is_unavailable() {
+        return Err(response.to_error());
+    }
+
+    let queues: serde_json::Value = serde_json::from_slice(&response.body).unwrap_or_default();
+    let seconds = queues["secondsSinceRecovery"].as_u64();
+    Ok(seconds.map(Duration::from_secs))
 }

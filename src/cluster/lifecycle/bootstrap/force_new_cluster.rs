@@ -348,6 +348,9 @@ fn replace_members(store: &mut Store, member: &Member) -> Result<Vec<String>, Fa
         applied.map_err(|error| Failure::Other(error.to_string()))?;
     }
     store.drop_permits();
+    if let Err(error) = store.mark_recovery() {
+        warn!(%error, "locks do not wait for the holders that the recovered data lacks");
+    }
     let others = old.into_iter().map(|member| member.name);
     let mut others: Vec<String> = others.filter(|name| *name != member.name).collect();
     others.sort();

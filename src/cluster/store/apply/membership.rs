@@ -129,7 +129,7 @@ impl Store {
         Ok(Some(self.remove_node(Action::Delete, &path, &node)))
     }
 
-    fn write(&mut self, path: &Path, value: Bytes) -> Result<Event, Error> {
+    pub(crate) fn write(&mut self, path: &Path, value: Bytes) -> Result<Event, Error> {
         let content = Content::Value(value);
         let result = self.put_new(Action::Set, path, &content, None, Existing::Replace);
         self.counters

@@ -16,6 +16,9 @@ pub const CONFIG: &str = "/_etcd/config";
 /// from a member's write, because both are ordinary `Set` commands.
 pub const WITHDRAWN: &str = "/_etcd/withdrawn";
 
+/// The key that holds the reading of the cluster's clock at the last restore or recovery, in nanoseconds.
+pub(crate) const RECOVERED: &str = "/_etcd/recovered";
+
 /// The parent directory of all reserved keys.
 pub(crate) const ETCD: &str = "/_etcd";
 
@@ -27,11 +30,14 @@ pub(crate) fn reserved_path(command: &Command) -> Option<&Path> {
     find_changed(command, is_reserved)
 }
 
-/// Returns the first key at or below [`WITHDRAWN`] that `command` would change, so that the caller
-/// can refuse the write. That directory is reserved for records of waiting and abandoned v3 lock
-/// requests.
-pub fn withdrawn_path(command: &Command) -> Option<&Path> {
-    find_changed(command, |path, _| is_at_or_below(path.text(), WITHDRAWN))
+/// Returns the first of the members' records about locks that `command` would change, so that the
+/// caller can refuse the write.
+pub fn lock_record_path(command: &Command) -> Option<&Path> {
+    find_changed(command, |path, _| is_lock_record(path.text()))
+}
+
+fn is_lock_record(text: &str) -> bool {
+    is_at_or_below(text, WITHDRAWN) || is_at_or_below(text, RECOVERED)
 }
 
 /// Returns the first key that `command` changes and that `matches` accepts. The second argument of
@@ -67,12 +73,12 @@ fn is_at_or_below(text: &str, key: &str) -> bool {
 }
 
 /// Returns whether a key belongs to the cluster rather than to a client. These keys are the root, `/_etcd`, [`CONFIG`], and
-/// everything at or below [`MACHINES`] or [`WITHDRAWN`].
+/// everything at or below [`MACHINES`], [`WITHDRAWN`] or [`RECOVERED`].
 pub(crate) fn is_internal(path: &Path) -> bool {
     let text = path.text();
     path.is_root()
         || text == ETCD
         || text == CONFIG
         || is_at_or_below(text, MACHINES)
-        || is_at_or_below(text, WITHDRAWN)
+        || is_lock_record(text)
 }

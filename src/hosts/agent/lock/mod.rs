@@ -207,7 +207,7 @@ impl Job<'_> {
     async fn wait_for_lock(&self, node: &mut QueueNode<'_>) -> Result<bool, LockError> {
         let ttl = Duration::from_secs(self.ttl);
         let mut deadline = None;
-        let mut rivals = Rivals::new(self.client, Api::V2, self.key);
+        let mut rivals = Rivals::new(self.client, Api::V2, self.key, ttl);
 
         loop {
             node.wait_for_lock().await?;

@@ -1,5 +1,8 @@
 //! Makes v2 and v3 locks of the same name exclude each other. A process that takes a lock in one
 //! keyspace also checks the lock's queue in the other keyspace.
+//!
+//! A restored or recovered cluster may lack the key of a lock's holder. Such a holder stops its job
+//! within one TTL of its last renewal, so a lock also waits until the new cluster has run that long.
 
 use std::env;
 use std::sync::Arc;
@@ -14,7 +17,8 @@ use oxetcd_base::util::backoff::Backoff;
 use oxetcd_client::error_code::{NOT_A_DIRECTORY, NOT_FOUND};
 use oxetcd_client::v3::{self, is_etcd_3, prefix_end};
 use oxetcd_client::{
-    Cause, Client, Error, Fault, Get, LocalDaemon, Node, Request, clean_key, is_v2_lock_free,
+    Cause, Client, Error, Fault, Get, LocalDaemon, Node, Request, clean_key,
+    fetch_time_since_recovery, is_v2_lock_free,
 };
 use oxetcd_system::host::stderr;
 
@@ -63,6 +67,7 @@ pub struct Rivals {
     /// the other keyspace.
     api: Api,
     name: String,
+    ttl: Duration,
     polling: Backoff,
     failures: u32,
     /// Whether any process was ever seen queueing for this lock in the other keyspace (v2 or v3).
@@ -73,12 +78,13 @@ pub struct Rivals {
 impl Rivals {
     /// Creates a reader for the contenders of lock `name` in the other keyspace: v3 if this
     /// process's `api` is v2, and vice versa. `client` must use HTTP/1.
-    pub fn new(client: &Arc<Client>, api: Api, name: &str) -> Self {
+    pub fn new(client: &Arc<Client>, api: Api, name: &str, ttl: Duration) -> Self {
         Self {
             client: Arc::clone(client),
             daemon: Some(client.local_daemon()),
             api,
             name: name.to_owned(),
+            ttl,
             polling: POLLING,
             failures: 0,
             has_seen_any: false,
@@ -97,7 +103,7 @@ impl Rivals {
         self.failures = read.as_ref().map_or(self.failures + 1, |_| 0);
 
         let is_lasting = self.failures >= FAILURES_MAX;
-        let name = &self.name;
+        let name = self.name.clone();
         let other = if self.api == Api::V2 { "v3" } else { "v2" };
         // Decide whether to run the job, with a warning, even though the read has failed.
         let may_run_blind = match read {
@@ -119,9 +125,11 @@ impl Rivals {
                     TieBreak::Wait => {
                         self.show(format!("waiting for {name}, held in the {other} keyspace"))
                     }
+                    TieBreak::Run if self.may_have_lost_holder().await.unwrap_or(true) => {}
                     turn @ (TieBreak::Run | TieBreak::Yield(_)) => return turn,
                 }
             }
+            Err(_) if may_run_blind && self.may_have_lost_holder().await == Some(true) => {}
             Err(why) if may_run_blind => {
                 self.print(format!(
                     "warning: cannot tell whether {name} is held in the {other} keyspace, so a job there may run at the \
@@ -141,6 +149,26 @@ impl Rivals {
 
         sleep(self.polling.next_delay()).await;
         TieBreak::Wait
+    }
+
+    /// Returns whether a job from before a restore or recovery may still run, or `None` if the cluster
+    /// does not respond.
+    async fn may_have_lost_holder(&mut self) -> Option<bool> {
+        let fetching = Box::pin(fetch_time_since_recovery(&self.client));
+        let Ok(Ok(elapsed)) = timeout(READ_TIMEOUT, fetching).await else {
+            self.client.prefer_next();
+            return None;
+        };
+
+        let is_early = elapsed.is_some_and(|elapsed| elapsed < self.ttl);
+        if is_early {
+            self.show(format!(
+                "waiting for {} until the restored cluster has run for {} s, because an earlier holder may still run",
+                self.name,
+                self.ttl.as_secs()
+            ));
+        }
+        Some(is_early)
     }
 
     fn show(&mut self, status: String) {

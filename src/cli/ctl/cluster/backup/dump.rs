@@ -35,7 +35,12 @@ pub(crate) const FORMAT_WITH_BYTES: &str = "etcd-keys/3";
 pub(crate) const NO_USERS: &str = "users, roles and access control are not copied; set them up again with 'etcdctl user', 'role' and 'auth'";
 
 /// Keys of the cluster itself, which no client may write.
-const CLUSTER: [&str; 3] = ["/_etcd/machines", "/_etcd/config", "/_etcd/withdrawn"];
+const CLUSTER: [&str; 4] = [
+    "/_etcd/machines",
+    "/_etcd/config",
+    "/_etcd/withdrawn",
+    "/_etcd/recovered",
+];
 
 /// The content of an export.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

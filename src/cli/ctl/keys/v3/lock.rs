@@ -150,7 +150,7 @@ fn contend(
                 return Ok(own);
             }
             let _ = drain.check(CHECK_TIMEOUT).await;
-            let rivals = Rivals::new(&session.client, Api::V3, &name);
+            let rivals = Rivals::new(&session.client, Api::V3, &name, ttl);
             let own = wait_for_rivals(client, own, rivals).await;
             own.inspect(|_| report(&format!("holding {name}")))
         };

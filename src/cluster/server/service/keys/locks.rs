@@ -1,4 +1,6 @@
-//! Tells the contenders for a v3 lock whether the v2 lock of the same name is in use.
+//! Tells the contenders for a lock about holders that its own queue does not show.
+
+use std::time::Duration;
 
 use oxetcd_base::access::Principal;
 use oxetcd_base::access::ranges::KeyRange;
@@ -8,6 +10,12 @@ use oxetcd_store::mvcc::{Op, Range};
 use crate::service::Service;
 
 impl Service {
+    /// Returns how long the cluster has run since its last restore or recovery, if it has had one.
+    pub(crate) fn find_time_since_recovery(&self) -> Option<Duration> {
+        let applied = self.applied();
+        Some(applied.now().since(applied.store.find_recovery_time()?))
+    }
+
     /// Returns whether `caller` may read the queue of the v3 lock `name`.
     pub(crate) fn may_read_v3_lock(&self, caller: &Principal, name: &str) -> bool {
         let queue = Op::Range(Range {

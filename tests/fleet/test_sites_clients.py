@@ -285,37 +285,57 @@ def test_an_expired_certificate_and_a_shared_key_are_refused(site):
     assert "client copy: it has the same key as db" in output and "client db: it has the same key as copy" in output
 
 
-def test_a_grant_may_not_overlap_a_prefix_of_hooks(site):
-    host = site.hosts["w1"]
-    site.member.ctl("role", "grant", "production.host", "--path", "/fleet/hooks/*", "--read")
-    write_private(host.root / "etc/etcd/hooks.d/hooks-from", "site: production\nprefixes: [/fleet/hooks]\n")
-    kill_tree(host.process)
-    kill_tree(host.announcers)
-    host.start_services()
-    wait_for(lambda: "/fleet/hooks" in request(site.member.as_root(), "GET", "/v2/fleet/hook-prefixes")[1], "w1 reports its prefix")
-
-    for pattern in "/fleet/*", "/fleet/hooks/a.yaml", "/fl*":
-        site.declare(db={"write": [pattern]})
-        assert "overlaps /fleet/hooks" in site.accept("db", status=REFUSED)
-    assert ROLE not in site.member.ctl("role", "list")
-
-    site.declare(db={"write": ["/fleet/hooks2/*"]})
-    site.accept("db")
-
-
-def test_a_later_overlap_with_hooks_is_found(site):
-    site.add_db()
+def test_a_host_refuses_a_hook_whose_author_is_a_client(site):
+    files = site.add_db()
+    as_client = site.member.to_client_options(files)
     site.member.ctl("role", "grant", "production.host", "--path", "/service/hooks/*", "--read")
+    site.member.ctl("history", "--track", "/service/hooks")
+
+    def to_hook(name):
+        return json.dumps({"key": "/service/hooks", "once": True, "command": f"touch /run/{name}"})
+
+    def to_file(name):
+        path = site.fleet.folder / f"{name}.yaml"
+        path.write_text(json.dumps({"keys": {f"/service/hooks/{name}": {f"{name}.yaml": to_hook(name)}}}))
+        return path
+
+    def list_refused():
+        [source] = [hook["hooksFrom"] for hook in read_report()["hooks"] if "hooksFrom" in hook]
+        return sorted(hook["key"] for hook in source.get("rejected", []) if hook["kind"] == "refused")
+
+    def read_report():
+        hosts = json.loads(request(site.member.as_root(), "GET", "/v2/fleet")[1])["hosts"]
+        return next(host for host in hosts if host["name"] == "w1")
+
+    # No host has reported the prefix when the client is accepted, and when it writes.
+    site.fleet.ctl(*as_client, "set", "/service/hooks/written.yaml", to_hook("written"))
+    site.fleet.ctl(*as_client, "apply", to_file("applied"))
+
     host = site.hosts["w1"]
     write_private(host.root / "etc/etcd/hooks.d/hooks-from", "site: production\nprefixes: [/service/hooks]\n")
     kill_tree(host.process)
     kill_tree(host.announcers)
     host.start_services()
 
-    wait_for(lambda: site.list_checks() == ["privileged-client"], "the plan names the client", interval=0.5)
+    refused = ["/service/hooks/applied/applied.yaml", "/service/hooks/written.yaml"]
+    wait_for(lambda: list_refused() == refused, "the host refuses both hooks", interval=0.5)
     [found] = [found for found in json.loads(site.member.diagnose()) if ROLE in found["finding"]]
     assert found["level"] == "problem"
-    assert "may write below /service/hooks" in found["finding"]
+
+    site.member.ctl("apply", to_file("reviewed"))
+    wait_for(lambda: host.read("/run/reviewed") is not None, "the administrator's hook runs")
+
+    # The end of the grant does not make the client's hooks trusted.
+    site.member.ctl("role", "revoke", ROLE, "--path", "/service/*", "--write")
+    site.member.ctl("apply", to_file("later"))
+    wait_for(lambda: host.read("/run/later") is not None, "the host has read its hooks again")
+    assert list_refused() == refused
+    assert [host.read("/run/written"), host.read("/run/applied")] == [None, None]
+
+
+def test_a_site_may_still_allow_the_retired_check_of_clients(site):
+    site.declare({"allow": ["privileged-client"]})
+    assert site.list_checks() == []
 
 
 def test_an_unusable_certificate_is_a_mistake_that_blocks_no_login(site):

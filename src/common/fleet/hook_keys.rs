@@ -69,6 +69,10 @@ pub enum Distrust {
     #[error("its author is unknown; review the hook, and write it with etcdctl apply")]
     Untracked,
     #[error(
+        "a site's client may have written it; review the hook, write it again with etcdctl apply, and revoke that client's grant"
+    )]
+    Client,
+    #[error(
         "nothing proves that an authenticated caller wrote it while access control was on; review the hook, and write it \
          again with etcdctl apply"
     )]

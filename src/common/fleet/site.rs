@@ -81,8 +81,6 @@ pub struct SiteClient {
     pub has_other_ranges: bool,
     pub read: BTreeSet<String>,
     pub write: BTreeSet<String>,
-    /// The prefixes from which hosts take hooks, and which the client may write.
-    pub hook_prefixes: BTreeSet<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

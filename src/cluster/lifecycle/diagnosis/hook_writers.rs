@@ -30,7 +30,7 @@ pub fn check_writers(group: &HookGroup) -> Vec<Finding> {
     }
     for role in &group.client_roles {
         findings.push(problem(
-            &format!("the client with the role {role} may write below {prefix}, and so can become root on {hosts}"),
+            &format!("the client with the role {role} may write below {prefix}, and so can remove the hooks of {hosts}"),
             &format!("revoke that permission, or move the hooks: see etcdctl role get {role}"),
         ));
     }

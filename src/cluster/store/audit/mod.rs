@@ -28,6 +28,7 @@
 
 mod administration;
 mod changes;
+mod client_authors;
 pub(super) mod codec;
 mod command;
 mod edits;

@@ -15,6 +15,7 @@ use oxetcd_base::access::{Need, Principal};
 use oxetcd_base::api::Api;
 use oxetcd_fleet::history::ByteString;
 
+use super::client_authors::is_client;
 use super::keys::StoredKey;
 use super::prefixes::list_ancestors;
 use super::record::AuditRecord;
@@ -93,6 +94,7 @@ impl Store {
         self.follows(Rule::WritesLeaveProofs)
             && self.access.enabled
             && *caller != Principal::Anonymous
+            && !(is_client(caller) && self.follows(Rule::ClientsLeaveNoProofs))
     }
 
     /// Lists the keys in `record` whose current value is known to come from an authenticated user.
@@ -168,7 +170,10 @@ impl Store {
                         .is_none_or(|old| old.modified != new.modified),
                 };
                 let keeps_proof = was_proven && keeps_value;
-                keeps_proof || (is_from_caller && self.excludes_guests(api, key))
+                keeps_proof
+                    || is_from_caller
+                        && self.excludes_guests(api, key)
+                        && self.excludes_clients(api, key)
             });
             self.audit.proofs[api as usize].set(key, proven.map(|new| new.modified));
         }
@@ -192,6 +197,11 @@ impl Store {
     fn has_proven_value(&self, api: Api, key: &[u8]) -> bool {
         self.find_stored(api, key)
             .is_some_and(|stored| self.is_proven(api, key, &stored))
+    }
+
+    /// Returns whether a write to `key` counts as coming from somebody other than a site's client.
+    fn excludes_clients(&self, api: Api, key: &ByteString) -> bool {
+        !self.follows(Rule::ClientsLeaveNoProofs) || !self.is_open_to_clients(api, &key.to_text())
     }
 
     /// Returns whether the current access rules forbid anonymous writes to `key`.

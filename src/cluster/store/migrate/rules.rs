@@ -46,6 +46,8 @@ pub(crate) enum Rule {
     WritesAreRecordedWhole,
     /// An undo restores what it can, and names the rest.
     UndoNamesOmissions,
+    /// A write that may come from a site's client leaves no proof.
+    ClientsLeaveNoProofs,
 }
 
 impl Rule {
@@ -66,7 +68,8 @@ impl Rule {
             Self::NeededChangesAreRetained => ClusterVersion::V10,
             Self::LastChangesAreRetained
             | Self::WritesAreRecordedWhole
-            | Self::UndoNamesOmissions => ClusterVersion::V11,
+            | Self::UndoNamesOmissions
+            | Self::ClientsLeaveNoProofs => ClusterVersion::V11,
         }
     }
 }

@@ -86,6 +86,12 @@ pub fn client_role(site: &str, client: &str) -> String {
     format!("{site}.client.{client}")
 }
 
+/// Returns whether `role` has the form of [`client_role`].
+pub fn is_client_role(role: &str) -> bool {
+    role.split_once('.')
+        .is_some_and(|(_, rest)| rest.starts_with("client."))
+}
+
 /// Lists the prefixes that an apply of the site manages, sorted.
 pub fn list_prefixes(site: &str) -> Vec<String> {
     let parts = ["hooks", "inventory", "secrets", "services"];

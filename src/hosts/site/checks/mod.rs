@@ -26,6 +26,7 @@ mod tests;
 pub(super) use policy::Extent;
 pub(crate) use policy::Policy;
 pub use table::Check;
+pub(crate) use table::RETIRED_CHECKS;
 
 /// The properties of a check.
 struct Row {

@@ -32,6 +32,9 @@ macro_rules! checks {
     };
 }
 
+/// The names of checks that no longer exist, which `allow` still accepts.
+pub(crate) const RETIRED_CHECKS: [&str; 1] = ["privileged-client"];
+
 // The columns are the variant, the name, the severity, whether `allow` accepts it, and what it finds.
 checks! {
     // Variables.
@@ -241,8 +244,6 @@ checks! {
         "The certificate of a client of the site file expires within 30 days.";
     DifferingClient "differing-client" Warning Yes
         "An enrolled client has other grants or another certificate than the site file declares, or that file names no certificate.";
-    PrivilegedClient "privileged-client" Warning Yes
-        "An enrolled client may write a prefix from which hosts take hooks.";
     PendingV3Port "pending-v3-port" Warning Yes
         "A member's v3 address differs from `v3-port`, which only `site join` applies.";
     BlockedChange "blocked-change" Error No

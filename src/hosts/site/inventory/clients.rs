@@ -27,7 +27,7 @@ pub struct Client {
 
 impl Client {
     /// Returns a grant that matches `directory`, a key below it, or a directory above it.
-    pub fn find_overlap(&self, directory: &str) -> Option<&str> {
+    fn find_overlap(&self, directory: &str) -> Option<&str> {
         let below = format!("{}/", directory.trim_end_matches('/'));
         let overlaps = |pattern: &&String| {
             let start = match pattern.strip_suffix('*') {

@@ -20,7 +20,7 @@ use oxetcd_hookfile::schema::unit_action::to_unit_name;
 use oxetcd_template::quote::is_name;
 use oxetcd_template::site::is_reserved;
 
-use crate::checks::Check;
+use crate::checks::{Check, RETIRED_CHECKS};
 
 pub const NAME_RULE: &str =
     "a name of up to 30 lower-case letters, digits, - and _ that begins with a letter";
@@ -508,7 +508,10 @@ impl Kind {
             Self::Link => {
                 keep_if(is_literal_path(text) && (is_string || parse_bool(text).is_none()))
             }
-            Self::Check => keep_if(Check::from_name(text).is_some_and(Check::can_allow)),
+            Self::Check => keep_if(
+                Check::from_name(text).is_some_and(Check::can_allow)
+                    || RETIRED_CHECKS.contains(&text),
+            ),
             Self::Ignored => keep_if(true),
         }
     }

@@ -40,7 +40,6 @@ pub(in crate::site) struct Rights {
     hosts: HostList,
     /// The existing roles of the accepted clients, by name.
     roles: BTreeMap<String, Grants>,
-    hook_prefixes: BTreeSet<String>,
 }
 
 /// All grants of a role.
@@ -101,15 +100,9 @@ impl<'a> AcceptedClients<'a> {
             }
         }
 
-        let groups = session.client.fetch_hook_groups().await.map_err(|error| {
-            Exit::refused(format!(
-                "no client was accepted, because the prefixes of hooks are unknown: {error}"
-            ))
-        })?;
         Ok(Rights {
             hosts: host_api::list(session).await?,
             roles,
-            hook_prefixes: groups.into_iter().map(|group| group.prefix).collect(),
         })
     }
 
@@ -117,9 +110,8 @@ impl<'a> AcceptedClients<'a> {
     pub(in crate::site) fn list_obstacles(&self, rights: &Rights) -> Vec<String> {
         let mut obstacles = Vec::new();
         for client in &self.0 {
-            let obstacle = client
-                .find_hook_prefix(rights)
-                .or_else(|| self.find_twin(client))
+            let obstacle = self
+                .find_twin(client)
                 .or_else(|| client.find_conflict(&rights.hosts))
                 .or_else(|| client.find_other_holder(&rights.hosts))
                 .or_else(|| client.find_wider_role(rights));
@@ -192,15 +184,6 @@ impl<'a> AcceptedClients<'a> {
 impl AcceptedClient<'_> {
     fn key(&self) -> Option<P256Key> {
         self.certificate.as_ref().map(|certificate| certificate.key)
-    }
-
-    fn find_hook_prefix(&self, rights: &Rights) -> Option<String> {
-        rights.hook_prefixes.iter().find_map(|prefix| {
-            let pattern = self.declared.find_overlap(prefix)?;
-            Some(format!(
-                "its grant {pattern} overlaps {prefix}, from which hosts take hooks; grant a prefix of its own"
-            ))
-        })
     }
 
     /// Describes why the cluster's enrolments or revocations forbid this client.

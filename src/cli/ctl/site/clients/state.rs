@@ -116,17 +116,6 @@ impl ClientCheck {
                         let message = expiry.describe(&self.program);
                         warnings.extend(site.report(Check::ExpiringClient, declared.line, message));
                     }
-                    for prefix in &enrolled.hook_prefixes {
-                        let message = format!(
-                            "the client {name} may write below {prefix}, from which hosts take hooks, and so can become root there; \
-                             revoke that grant of the role {role}, or move the hooks"
-                        );
-                        warnings.extend(site.report(
-                            Check::PrivilegedClient,
-                            declared.line,
-                            message,
-                        ));
-                    }
                 }
                 Err(absence) => {
                     let message = absence.describe(&self.program);

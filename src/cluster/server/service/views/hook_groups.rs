@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use oxetcd_base::access::ranges::Permission;
-use oxetcd_base::access::{GUEST, Need, Principal, site_layout};
+use oxetcd_base::access::{GUEST, Need, Principal};
 use oxetcd_base::api::Api;
 use oxetcd_fleet::hook_keys::{GroupHost, HookGroup, HostRight, KeyUse};
 use oxetcd_fleet::report::Item;
@@ -30,7 +30,7 @@ impl Service {
         let mut roles = BTreeSet::new();
         let mut client_roles = BTreeSet::new();
         if rules.allows(caller, Need::ChangeCluster, "") {
-            client_roles = list_client_roles(&store);
+            client_roles = store.list_client_roles();
             roles = list_worker_roles(&store);
         }
 
@@ -72,26 +72,6 @@ impl Service {
         }
         groups
     }
-}
-
-/// Lists the prefixes from which the hosts of `reports` load hooks.
-pub(super) fn list_hook_prefixes(store: &Store, reports: &Reports) -> Vec<(Api, String)> {
-    let mut groups = group_hosts(store, reports, None);
-    groups.retain(|_, hosts| hosts.iter().any(|host| host.is_trusted));
-    groups.into_keys().collect()
-}
-
-/// Lists the roles of the clients that sites have enrolled.
-fn list_client_roles(store: &Store) -> BTreeSet<String> {
-    let mut roles = BTreeSet::new();
-    for (name, host) in store.hosts().iter() {
-        let role = &host.enrolment.identity.role;
-        let (site, _) = role.split_once('.').unwrap_or_default();
-        if !host.is_revoked && *role == site_layout::client_role(site, name) {
-            roles.insert(role.clone());
-        }
-    }
-    roles
 }
 
 fn group_hosts(

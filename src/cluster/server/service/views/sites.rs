@@ -1,6 +1,5 @@
 //! Serves the hooks, the keys and the hosts of a site. Callers must first await `Service::barrier`.
 
-use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -15,7 +14,6 @@ use oxetcd_lifecycle::membership::reports::Reports;
 use oxetcd_rollout::coordinator::FleetHooks;
 use oxetcd_store::Store;
 
-use super::hook_groups::list_hook_prefixes;
 use crate::service::keys::history::HistoryFailure;
 use crate::service::rollouts::observations::{observe_hooks, to_primary};
 use crate::service::rollouts::rollout_rights::select_trusted;
@@ -65,7 +63,7 @@ fn survey(store: &Store, reports: &Reports, site: &str, cas: &[P256Key]) -> Site
         hosts: list_known_hosts(store),
         has_held_services: false,
         cluster_version: store.version().0,
-        clients: list_clients(store, reports, site, cas),
+        clients: list_clients(store, site, cas),
         v3_urls: list_v3_urls(store),
     };
 
@@ -124,14 +122,8 @@ fn list_v3_urls(store: &Store) -> BTreeMap<String, String> {
         .collect()
 }
 
-fn list_clients(
-    store: &Store,
-    reports: &Reports,
-    site: &str,
-    cas: &[P256Key],
-) -> BTreeMap<String, SiteClient> {
+fn list_clients(store: &Store, site: &str, cas: &[P256Key]) -> BTreeMap<String, SiteClient> {
     let now = unix_time();
-    let hook_prefixes = LazyCell::new(|| list_hook_prefixes(store, reports));
     let cas = cas.iter().map(P256Key::id).collect();
     let mut clients = BTreeMap::new();
 
@@ -144,11 +136,6 @@ fn list_clients(
 
         let role = store.access().roles.get(&identity.role);
         let permissions = role.cloned().unwrap_or_default();
-        let writable = hook_prefixes.iter().filter(|(api, prefix)| {
-            store
-                .access()
-                .may_write_within(store.grants(), &identity.role, *api, prefix)
-        });
         let client = SiteClient {
             key: identity.key.to_hex(),
             is_revoked: host.is_revoked,
@@ -159,7 +146,6 @@ fn list_clients(
             has_other_ranges: has_other_ranges(store, &identity.role, &permissions),
             read: permissions.read,
             write: permissions.write,
-            hook_prefixes: writable.map(|(_, prefix)| prefix.clone()).collect(),
         };
         clients.insert(name.clone(), client);
     }

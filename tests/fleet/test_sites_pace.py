@@ -132,6 +132,17 @@ def test_a_host_after_the_canary_must_outlast_its_first_second(site):
     assert "was undone" in site.ctl("apply", ".", "--first", "w1", status=FAILED)
 
 
+def test_the_first_host_with_other_files_is_held_like_the_canary(site):
+    health = "! grep -q 'two w2' /srv/job || find /srv/job -newermt '4 seconds ago' | grep -q job"
+    site.place(job=["w1", "w2"])
+    site.write_service("job", SOURCES, restart="job")
+    site.apply()
+
+    site.place("two", job=["w1", "w2"])
+    site.write("services/job/service.yaml", {"restart": "job", "health": health, "health-timeout": 5})
+    assert "was undone" in site.ctl("apply", ".", "--first", "w1", status=FAILED)
+
+
 def test_the_short_hold_is_shown_as_a_hold(site):
     site.place(job=["w1", "w2"])
     site.write_service("job", SOURCES)

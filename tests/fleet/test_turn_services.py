@@ -482,3 +482,35 @@ def test_a_hook_that_cannot_read_the_report_of_its_host_postpones_its_turn(progr
     blind.start()
     site.wait_for_phase("applied", seeing, blind)
     wait_for(lambda: site.list_served() == ["second", "second"], "both hosts have the change")
+
+
+@pytest.mark.parametrize("api", ["v2"])
+@pytest.mark.parametrize("is_paused", [False, True])
+def test_a_resumed_host_gets_traffic_only_with_the_change_that_it_has_missed(site, is_paused):
+    other, drained = site.start_hooks(services=["web"])
+    site.ctl("host", "drain", drained.name)
+    gate = other.flag("hold-second")
+    site.apply({"value": "second"})
+    site.wait_for_blocker(drained, "drained", "second")
+
+    # The host can expect no turn during a pause, so it serves with its old files.
+    if is_paused:
+        site.ctl("rollout", "pause", "/config/app")
+        site.ctl("host", "resume", drained.name)
+        wait_for(lambda: has_key(drained), "the host returns")
+        assert drained.read_served() == "first"
+        return
+
+    # Keep the host waiting behind the turn of the other one, which is the last instance.
+    site.wait_for_blocker(other, "last-instance", "second")
+    site.ctl("rollout", "override", other.name)
+    other.wait_for_count("begins", "second")
+
+    site.ctl("host", "resume", drained.name)
+    site.wait_for_blocker(drained, "busy", "second")
+    wait_for_announcer(drained, "withdrawn")
+    assert not has_key(drained)
+
+    gate.unlink()
+    wait_for(lambda: has_key(drained), "the host returns")
+    assert drained.read_served() == "second"

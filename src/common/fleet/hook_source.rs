@@ -12,7 +12,7 @@ use oxetcd_base::api::Api;
 pub const SOURCE_NAME: &str = "hooks-from";
 
 /// The version of the hook settings that this release knows. Raise it in a release that adds one.
-pub const HOOK_SCHEMA: u32 = 5;
+pub const HOOK_SCHEMA: u32 = 6;
 
 /// A host's report on loading hooks from cluster keys (the `hooks-from` setting).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -15,6 +15,7 @@ use super::awaited::{Awaited, WaitSubject, list_changed_keys, repeat_value};
 use super::check::{CheckedChange, check_change};
 use super::file::{KeysFileFlags, LoadedKeys};
 use super::file_checkout::OlderCheckout;
+use super::first::check_first;
 use super::own_host::refuse_unseen_hook;
 use super::queue::QueueWait;
 use super::write::PendingWrite;
@@ -67,6 +68,12 @@ struct ApplyFlags {
         help = "Let a keys file remove keys from a prefix that it has not owned so far."
     )]
     take_over: bool,
+    #[arg(
+        long,
+        value_name = "HOST",
+        help = "Make this host the first healthy one to try the change, in each hook that takes turns."
+    )]
+    first: Option<String>,
 }
 
 // The flags that say how to write and await a change. This is not a doc comment, because clap would show that as help text.
@@ -103,10 +110,12 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         input,
         job,
         take_over,
+        first,
     } = args::parse(matches)?;
     let mut keys = input.load(global)?;
     keys.takes_over = take_over;
     keys.allows_open = matches.get_flag(ALLOW_OPEN);
+    keys.first = first;
     run_job(global, job, keys)
 }
 
@@ -248,6 +257,13 @@ async fn try_write(
         return Err(Exit::refused(TEMPORARY_KEY));
     }
 
+    if let Some(host) = &keys.first
+        && !checked.plan.keys.is_empty()
+    {
+        let changed = list_changed_keys(&checked.plan.keys);
+        Box::pin(check_first(session, wanted.api, changed, host)).await?;
+    }
+
     let mut awaited = None;
     if flags.change.wait {
         let roots = wanted.list_roots();
@@ -279,6 +295,7 @@ async fn try_write(
         message: keys.add_commit(flags.change.message.as_deref().unwrap_or_default()),
         undo_on_failure: is_guarded,
         secret: keys.is_secret(),
+        first: keys.first.clone(),
         ..ApplyRequest::default()
     };
 

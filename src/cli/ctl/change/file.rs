@@ -49,6 +49,8 @@ pub(super) struct LoadedKeys<'a> {
     pub(super) takes_over: bool,
     /// Whether the user accepts that other hosts can read the secrets without credentials.
     pub(super) allows_open: bool,
+    /// The host that tries the change first.
+    pub(super) first: Option<String>,
 }
 
 struct SourceFile<'a> {
@@ -90,6 +92,7 @@ impl KeysFileFlags {
             }),
             takes_over: false,
             allows_open: false,
+            first: None,
         })
     }
 }
@@ -101,6 +104,7 @@ impl LoadedKeys<'_> {
             wanted,
             takes_over: false,
             allows_open: false,
+            first: None,
         }
     }
 

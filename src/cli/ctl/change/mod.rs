@@ -10,6 +10,7 @@ pub(super) mod checkout;
 pub(super) mod diff;
 mod file;
 mod file_checkout;
+pub(crate) mod first;
 pub(super) mod history;
 mod hook_changes;
 mod hook_keys;

@@ -42,10 +42,9 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 const FILE_HELP: &str = "Directory or file of a site, or a keys file; - for a keys file on stdin \
      (default: --site, or the site in or above the current directory).";
 
-const SITE_FLAGS: [&str; 7] = [
+const SITE_FLAGS: [&str; 6] = [
     SHOW_OUTPUT,
     "secrets",
-    "first",
     "force",
     "accept-key",
     "allow-missing",
@@ -79,11 +78,6 @@ pub(crate) fn command() -> Command {
         args::switch(
             "force",
             "Take a service from a host although that host has its primary, or healthy instances that it needs.",
-        ),
-        args::option(
-            "first",
-            "HOST",
-            "Make this host the first healthy one to try the change.",
         ),
         hosts_option(
             "accept-key",

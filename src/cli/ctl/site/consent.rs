@@ -12,6 +12,7 @@ use oxetcd_system::host::stderr;
 
 use super::comparison::Comparison;
 use super::print::format_plan;
+use crate::change::first::refuse_first;
 use crate::frame::session::Session;
 use crate::wait::progress::print_progress;
 use crate::{Exit, Output};
@@ -94,9 +95,7 @@ pub(super) fn check_first(comparison: &Comparison, name: &str) -> Result<(), Exi
     } else {
         return Ok(());
     };
-    Err(Exit::refused(format!(
-        "--first: {name} {obstacle}, so nothing was changed; choose another host"
-    )))
+    Err(refuse_first(name, obstacle))
 }
 
 /// Asks for consent if the command runs on a terminal, and otherwise says that it does not.

@@ -169,8 +169,9 @@ fn check_hook(hook: &HookFacts) -> Result<(), Refusal> {
     }
 
     for (what, text) in [
-        ("a digest", &hook.file),
-        ("the name of a step", &hook.failed_step),
+        ("a digest", hook.file.as_str()),
+        ("a digest", hook.rendered.as_deref().unwrap_or_default()),
+        ("the name of a step", hook.failed_step.as_str()),
     ] {
         if !text.is_empty() {
             check_name(what, text, DIGEST_BYTES_MAX)?;

@@ -170,6 +170,9 @@ pub struct ListedHost {
     pub is_proven: bool,
     #[serde(default)]
     pub has_never_passed: bool,
+    /// Whether the host has the primary of a service that the hook affects.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_primary: bool,
     /// The last value of [`ListedRollout::probe`] that this host has acknowledged. That counter
     /// grows each time the hosts are asked to reread their hook files and keys.
     #[serde(default)]

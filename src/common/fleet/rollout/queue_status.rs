@@ -24,6 +24,9 @@ pub struct HookFacts {
     pub source_keys: Vec<String>,
     /// The digest of the hook's settings and template files.
     pub file: String,
+    /// The digest of the rendered files of a site's service, whose `View::content` covers only their keys.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rendered: Option<String>,
     /// The keys of the services that the host announces. The member that receives the request moves
     /// this list to [`StepOrigin::services`], so later code must read it from there.
     pub services: Vec<String>,
@@ -159,6 +162,10 @@ pub struct QueueStatus {
     pub is_drained: bool,
     /// Whether the host has returned from a drain, and the hook has yet to apply the current keys.
     pub is_behind: bool,
+    /// Whether the hook must keep its services unannounced while it lacks the current keys, because
+    /// its host is drained or has just returned from a drain.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stays_withdrawn: bool,
     pub place: QueuePlace,
     /// Whether the host may skip the canary's hold, because another host has already stayed healthy
     /// with identical files and hook settings. An explicit `healthy-for` still applies.
@@ -226,7 +233,7 @@ pub struct TurnTerms {
     /// Whether other hosts may be waiting for the report of [`TurnStage::Started`].
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub reports_start: bool,
-    /// Whether a site's canary has passed this change, and no other host waits for this host's files.
+    /// Whether the canary has passed this change, and no other host waits for this host's files.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub follows_canary: bool,
 }
@@ -361,6 +368,7 @@ impl QueueStatus {
                 queue_status.probe,
                 queue_status.is_drained,
                 queue_status.is_behind,
+                queue_status.stays_withdrawn,
                 queue_status.place,
             )
         };

@@ -469,9 +469,8 @@ fn blame_in_recovery(rollout: &Rollout, host: &str, view: &View) -> Blame {
 fn act_on_blame(rollout: &mut Rollout, blame: Blame, halt: Halt) -> Option<SetAside> {
     match blame {
         Blame::Change(cause) => {
-            rollout
-                .proven_files
-                .retain(|files| *files != halt.view.content);
+            let failed = halt.hook.identify_files(&halt.view);
+            rollout.proven_files.retain(|files| *files != failed);
             rollout.begin_halt(Halt { cause, ..halt });
             None
         }

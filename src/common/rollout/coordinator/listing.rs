@@ -140,6 +140,7 @@ impl Queue<'_> {
             is_drained: self.state.has_drain(host, Cause::Operator),
             is_proven: participant.hook.trust.is_trusted(),
             has_never_passed: participant.hook.is_new,
+            is_primary: self.state.has_primary(host, &participant.hook),
             confirmed: participant.confirmed,
             file: participant.hook.file.clone(),
         }

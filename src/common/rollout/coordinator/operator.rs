@@ -126,7 +126,7 @@ pub(super) fn forget(state: &mut FleetState, evidence: &Evidence<'_>, host: &str
     }
 }
 
-/// Exempts a host's pending change or reboot from the health-based safety checks. Halts and `at-once` still apply.
+/// Exempts a host's pending change or reboot from a pause and from the health-based safety checks. Halts and `at-once` still apply.
 pub(super) fn override_wait(
     state: &mut FleetState,
     evidence: &Evidence<'_>,

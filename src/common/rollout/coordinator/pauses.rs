@@ -1,5 +1,5 @@
 //! Lets an operator pause a rollout. During a pause, running turns may finish, but a host gets a
-//! new turn only to revert a change.
+//! new turn only to revert a change, or if an operator overrides its wait.
 
 use std::collections::BTreeSet;
 

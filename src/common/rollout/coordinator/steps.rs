@@ -216,6 +216,7 @@ fn register(state: &mut FleetState, step: &HostRequest<'_>, facts: &HookFacts, v
         recursive: step.request.recursive,
         trust: step.trust.unwrap_or_default(),
         file: step.request.hook.as_ref().map(|facts| facts.file.clone()),
+        rendered: facts.rendered.clone(),
         keys: facts.keys.clone(),
         source_keys: facts.source_keys.clone(),
         services: facts.affected.clone(),
@@ -568,7 +569,7 @@ fn record_pass(state: &mut FleetState, step: &HostRequest<'_>, view: &View, fact
     if is_evidence && availability == Availability::Up && !owes_restart {
         rollout.widen(view, was_edit);
         if facts.has_held {
-            rollout.remember_proven_files(view);
+            rollout.remember_proven_files(before.hook.identify_files(view));
         }
         if rollout
             .recovery_failure

@@ -64,6 +64,8 @@ pub struct Hook {
     pub verify: Option<Vec<String>>,
     /// The time for which `verify` must keep passing.
     pub healthy_for: Option<Duration>,
+    /// The hold of the first host of a rollout, in place of `healthy_for`.
+    pub canary_healthy_for: Option<Duration>,
     /// The written number of hosts that may apply a change concurrently. See also [`Hook::implies_turns`].
     pub at_once: Option<u32>,
     pub guards: WrittenGuards,
@@ -432,7 +434,7 @@ pub(super) fn from_node_in(mapping: &Node, default_api: Api) -> Result<Hook, Vec
     };
     fields.check_names();
     let mut hook = fields.read(default_api);
-    fields.check_min_healthy(&hook);
+    fields.check_needs_turns(&hook);
     if fields.problems.is_empty() {
         hook.scripts = list_scripts(mapping, &hook);
         return Ok(hook);
@@ -597,6 +599,7 @@ impl Fields<'_> {
             rolls_back: on_failure == Some(OnFailure::Rollback),
             verify: self.optional("verify", field::command),
             healthy_for: self.optional("healthy-for", hold),
+            canary_healthy_for: self.optional("canary-healthy-for", field::duration),
             at_once: rollout.flatten(),
             guards: WrittenGuards {
                 has_on_failure: on_failure.is_some(),
@@ -676,15 +679,18 @@ impl Fields<'_> {
         self.report("files", paths).unwrap_or_default()
     }
 
-    /// Rejects `min-healthy` in a hook that takes no turns.
-    fn check_min_healthy(&mut self, hook: &Hook) {
+    /// Rejects the settings that mean nothing in a hook that takes no turns.
+    fn check_needs_turns(&mut self, hook: &Hook) {
         let has_rollout = self.mapping.get("rollout").is_some() && !hook.guards.declines_turns;
-        if let Some(node) = self.mapping.get("min-healthy")
-            && !has_rollout
-            && !hook.implies_turns()
-        {
-            let what = "`rollout` too, since all hosts change at once without it";
-            self.refuse("min-healthy", Expected::at(node, what, "no `rollout`"));
+        if has_rollout || hook.implies_turns() {
+            return;
+        }
+
+        for name in ["min-healthy", "canary-healthy-for"] {
+            if let Some(node) = self.mapping.get(name) {
+                let what = "`rollout` too, since all hosts change at once without it";
+                self.refuse(name, Expected::at(node, what, "no `rollout`"));
+            }
         }
     }
 

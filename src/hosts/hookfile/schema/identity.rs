@@ -44,6 +44,7 @@ impl Hook {
             rolls_back,
             verify,
             healthy_for,
+            canary_healthy_for,
             at_once,
             // `on-failure: continue` was once the default, and had no part in the identity.
             guards:
@@ -108,6 +109,7 @@ impl Hook {
             .field_unless("retire_command", retire_command, &None)
             .field_unless("after", after, &Vec::new())
             .field_unless("min_healthy", min_healthy, &None)
+            .field_unless("canary_healthy_for", canary_healthy_for, &None)
             .field_unless("declines_turns", declines_turns, &false)
             .finish()
     }

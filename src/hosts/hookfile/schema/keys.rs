@@ -121,6 +121,8 @@ pub const HOOK_KEYS: &[HookKey] = &[
         seconds or with a unit (default: timeout if that is set, or else 30)."),
     example(State, "healthy-for", Number, "10", "Time for which verify must keep passing, in seconds or with a unit (default: \
         0; in a turn, 10 until one host has passed with the same files)."),
+    example(State, "canary-healthy-for", Number, "2m", "In a hook that takes turns, the time for which the first host must stay \
+        healthy, in place of healthy-for.").since(6),
     example(State, "rollout", OptionalGroup(ROLLOUT_KEYS), "{at-once: 1}", "Take turns with the hosts whose hooks have the same name and \
         key: at most at-once of them are changing or broken; false for no turns (default with restart or verify: one at a time, \
         except for expiring keys)."),
@@ -178,6 +180,10 @@ pub const FILE_ITEM_KEYS: &[HookKey] = &[
 ];
 
 impl HookKey {
+    const fn since(self, schema: u32) -> Self {
+        Self { schema, ..self }
+    }
+
     const fn with_files(self) -> Self {
         Self {
             needs_files: true,

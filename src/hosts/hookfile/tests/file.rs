@@ -187,7 +187,7 @@ fn each_problem_has_its_line_and_what_is_expected() {
         [
             "1: `command`: expected a shell command line, or a list of a command and its arguments, found a list",
             "2: `key`: expected a key such as /services, found 7",
-            "3: unknown key `frequency`; expected one of after, api, check, command, concurrency, debounce, drift, environment, files, follower, healthy-for, initial, \
+            "3: unknown key `frequency`; expected one of after, api, canary-healthy-for, check, command, concurrency, debounce, drift, environment, files, follower, healthy-for, initial, \
              json, key, min-healthy, on-failure, once, prepare, prune, recursive, reload, restart, retire-command, retry, rollout, services, \
              show-output, strict, templates, timeout, user, vars, verify, \
              verify-timeout, wait, withdraw",

@@ -86,7 +86,7 @@ pub(crate) fn command() -> Command {
                 "override",
                 "Let a waiting host apply one change or reboot, even if that takes a service down.",
                 "Example: etcdctl rollout override w1 web\n\
-                 etcdctl rollout status shows beforehand what this would take down. Halts and at-once still apply.\n\
+                 etcdctl rollout status shows beforehand what this would take down. It passes a pause, but halts and at-once still apply.\n\
                  Without a key or an option, it covers all waiting hooks of the host, and its reboot. Needs root.",
             )
             .args([host(), key()]),

@@ -90,6 +90,9 @@ pub struct HookSettings {
     pub trust: StepTrust,
     /// The digest of the hook file, or `None` in a migrated record, until the host's next step.
     pub file: Option<String>,
+    /// The value of `HookFacts::rendered`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rendered: Option<String>,
     /// The additional keys that the hook watches. The hook's first key is omitted, because it is
     /// already part of the rollout's identifier.
     pub keys: Vec<String>,
@@ -277,6 +280,14 @@ impl HookSettings {
                 .cloned()
                 .collect(),
             recursive: self.recursive,
+        }
+    }
+
+    /// Returns a text that is equal on the hosts which get the same files and settings from their `view`.
+    pub fn identify_files(&self, view: &View) -> String {
+        match &self.rendered {
+            Some(rendered) => format!("{}+{rendered}", view.content),
+            None => view.content.clone(),
         }
     }
 

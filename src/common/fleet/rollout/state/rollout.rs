@@ -36,7 +36,7 @@ pub struct Rollout {
     /// A single failure is blamed on the host. If a second host fails with the same values, the
     /// rollout halts.
     pub recovery_failure: Option<RecoveryFailure>,
-    /// The digests (`View::content`) of the configurations that have kept a host healthy for the
+    /// The digests (`HookSettings::identify_files`) of the configurations that have kept a host healthy for the
     /// hook's `healthy-for` period, newest first.
     ///
     /// Later hosts with the same configuration skip that wait, unless the hook sets `healthy-for`
@@ -326,9 +326,9 @@ impl Rollout {
         self.known_good.truncate(REMEMBERED_MAX);
     }
 
-    pub fn remember_proven_files(&mut self, view: &View) {
-        if !self.proven_files.contains(&view.content) {
-            self.proven_files.insert(0, view.content.clone());
+    pub fn remember_proven_files(&mut self, files: String) {
+        if !self.proven_files.contains(&files) {
+            self.proven_files.insert(0, files);
             self.proven_files.truncate(REMEMBERED_MAX);
         }
     }
@@ -365,6 +365,6 @@ impl Rollout {
             || !participant.has_passed_with(wanted);
         let goes_back = wants_last_good && lacks_wanted && !participant.has_edited_file();
 
-        !continues_turn && !wants_undo && !goes_back
+        !continues_turn && !wants_undo && !goes_back && !participant.is_overridden(wanted)
     }
 }

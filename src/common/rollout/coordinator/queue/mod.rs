@@ -176,15 +176,16 @@ impl<'a> Queue<'a> {
             is_drained: self.state.has_drain(host, Cause::Operator),
             is_behind: hook
                 .is_some_and(|(_, participant)| participant.priority == Priority::CatchingUp),
+            stays_withdrawn: hook
+                .is_some_and(|(_, participant)| self.stays_withdrawn(host, participant)),
             place: match self.verdicts.get(&(host, group)) {
                 None => QueuePlace::Absent,
                 Some(None) => QueuePlace::Ready,
                 Some(Some(blocker)) => QueuePlace::behind(&blocker.to_obstacle(host)),
             },
             skips_hold: hook.is_some_and(|(rollout, participant)| {
-                rollout
-                    .proven_files
-                    .contains(&participant.attempt.view.content)
+                let files = participant.hook.identify_files(&participant.attempt.view);
+                rollout.proven_files.contains(&files)
             }),
             last_good: None,
             proven: None,
@@ -194,6 +195,25 @@ impl<'a> Queue<'a> {
             has_lost_service: hook.map(|(_, participant)| participant.is_losing_service()),
             terms: Some(self.find_terms(host, group).unwrap_or_default()),
         }
+    }
+
+    /// Returns whether a hook that lacks the current keys must keep its services unannounced.
+    fn stays_withdrawn(&self, host: &str, participant: &Participant) -> bool {
+        if self.state.has_drain(host, Cause::Operator) {
+            return true;
+        }
+
+        // The turn of another hook may be waiting for the announcement of the same instance.
+        let needs_instance = |other: &Participant| {
+            let mut instances = self.state.affected_instances(host, &participant.hook);
+            other.has_turn() && instances.any(|(key, instance)| other.hook.affects(key, instance))
+        };
+        participant.priority == Priority::CatchingUp
+            && (participant.has_turn()
+                || !self
+                    .state
+                    .hooks_of(host)
+                    .any(|(_, other)| needs_instance(other)))
     }
 
     /// Lists the hosts whose services may be down, each with the cause. A host with several causes
@@ -270,7 +290,9 @@ impl<'a> Queue<'a> {
         // The first of several hosts with the same files is their canary, because they rely on its hold.
         let leads_others = rollout.participants.iter().any(|(name, other)| {
             let wanted = other.wanted();
-            name != host && wanted.is_some_and(|wanted| wanted.is_like(&participant.attempt.view))
+            name != host
+                && wanted.is_some_and(|wanted| wanted.is_like(&participant.attempt.view))
+                && other.hook.rendered == settings.rendered
         });
         Some(TurnTerms {
             is_granted: true,
@@ -289,7 +311,7 @@ impl<'a> Queue<'a> {
             needs_lock: settings.has_before_start()
                 && participant.stage() != Some(TurnStage::Starting),
             reports_start: settings.has_before_start() || has_pace && !is_tried,
-            follows_canary: has_pace && is_tried && !leads_others,
+            follows_canary: is_tried && !leads_others,
         })
     }
 

@@ -96,6 +96,13 @@ impl OrderGate {
 }
 
 impl Deployer {
+    /// Returns whether the hook's services must get no traffic until it has applied the keys that it
+    /// has missed during a drain.
+    pub fn is_catching_up(&self) -> bool {
+        let wait = self.clearance().wait.as_ref();
+        self.machine.is_catching_up() && !wait.is_some_and(|wait| wait.is_stuck)
+    }
+
     /// Returns the latest clearance. While it has a `removal_wait`, the caller keeps the paths that
     /// the hook would prune.
     pub fn clearance(&self) -> &Clearance {

@@ -190,10 +190,11 @@ fn edited_checks_run_no_command_unless_a_file_changes_too() {
 }
 
 #[test]
-fn a_host_with_its_own_files_relies_on_the_canary_only_if_that_has_its_own_hold() {
+fn a_host_with_its_own_files_holds_for_the_default_time_or_a_shorter_one_of_the_canary() {
     for (canary_seconds, follows_canary, seconds) in [
         (Some(120), false, 120),
-        (Some(120), true, 0),
+        (Some(120), true, 10),
+        (Some(2), true, 2),
         (None, true, 10),
     ] {
         let mut host = Host::start("present", false);

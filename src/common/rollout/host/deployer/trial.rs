@@ -560,16 +560,19 @@ impl Deployer {
             .machine
             .queue_status()
             .is_some_and(|status| !status.skips_hold);
-        // With `canary-healthy-for`, the canary also vouches for files that only this host gets.
-        let relies_on_canary =
-            self.settings.canary_healthy_for.is_some() && trial.terms.granted.follows_canary;
-        let is_first_host = has_unproven_files && !relies_on_canary;
+        let granted = &trial.terms.granted;
+        let canary_hold = self.settings.canary_healthy_for;
+        let leads_others = has_unproven_files && !granted.follows_canary;
 
-        let canary_hold = self.settings.canary_healthy_for.filter(|_| is_first_host);
-        trial.terms.hold = match canary_hold.or(self.settings.healthy_for) {
-            Some(hold) => hold,
-            None if can_relapse && (is_first_host || trial.terms.granted.is_repair) => DEFAULT_HOLD,
-            None => Duration::ZERO,
+        trial.terms.hold = match (canary_hold, self.settings.healthy_for) {
+            (Some(hold), _) if leads_others => hold,
+            (_, Some(hold)) => hold,
+            _ if can_relapse && granted.is_repair => DEFAULT_HOLD,
+            // Files that only this host gets need their own hold, but no longer one than the canary's.
+            _ if can_relapse && has_unproven_files => {
+                canary_hold.map_or(DEFAULT_HOLD, |hold| hold.min(DEFAULT_HOLD))
+            }
+            _ => Duration::ZERO,
         };
         self.continue_interrupted(trial);
     }

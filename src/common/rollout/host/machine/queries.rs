@@ -16,6 +16,14 @@ impl Machine {
         has_files && self.progress.unfinished().is_none()
     }
 
+    /// Returns whether the host has missed a change during a drain, and can expect its turn. Its
+    /// services must then get no traffic. If the wait needs an operator, they serve with the old files.
+    pub(crate) fn is_catching_up(&self) -> bool {
+        let status = self.queue_status.as_ref();
+        let is_stuck = self.blocker().is_some_and(|blocker| blocker.is_stuck);
+        status.is_some_and(|status| status.stays_withdrawn) && !self.is_current() && !is_stuck
+    }
+
     /// Returns whether no change is in progress, and none has failed without a rollback.
     pub(crate) fn is_between_changes(&self) -> bool {
         self.progress.unfinished().is_none()

@@ -499,8 +499,9 @@ impl Applier {
             if !self.record.services.is_empty() {
                 // Tell the announcers that a turn is running, without withdrawing any service. A
                 // stopping announcer then tries for longer to remove its key. Ignore an error,
-                // because this is only a hint.
-                let _ = self.withhold(Selection::default());
+                // because this is only a hint. A service that is catching up stays withheld.
+                let names = self.lease.selection.names.clone();
+                let _ = self.withhold(Selection::new(Vec::new(), names));
             }
             return Ok(());
         }

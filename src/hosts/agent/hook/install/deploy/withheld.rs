@@ -84,6 +84,14 @@ impl Applier {
         self.withhold_until_verified(Selection::new(keys, Vec::new()));
     }
 
+    /// Forbids new announcements of the hook's services, whose files are outdated after a drain. The
+    /// next turn takes that lease over, and ends it once `verify` has passed.
+    pub(crate) fn withhold_until_caught_up(&mut self) {
+        if !self.plan.named_services().is_empty() && self.lease.selection.names.is_empty() {
+            self.withhold_until_verified(self.lease.selection.clone());
+        }
+    }
+
     /// Withholds `selection`, and also forbids new announcements of the hook's services.
     fn withhold_until_verified(&mut self, mut selection: Selection) {
         selection.names = self.plan.list_affected_services().unwrap_or_default();

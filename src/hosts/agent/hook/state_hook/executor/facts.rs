@@ -21,7 +21,8 @@ pub(super) fn start_deployer(applier: &Applier) -> Deployer {
         withholds: plan.withholds(),
         names_services: !plan.named_services().is_empty(),
         healthy_for: plan.hook.healthy_for,
-        canary_healthy_for: site.and_then(|site| site.canary_healthy_for),
+        canary_healthy_for: site
+            .map_or(plan.hook.canary_healthy_for, |site| site.canary_healthy_for),
         needs_first_turn: record.had_other_key
             || plan.is_from_change
             || plan.must_prepare(record)

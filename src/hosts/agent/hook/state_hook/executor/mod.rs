@@ -278,7 +278,11 @@ impl Executor {
 
         self.note_drift().await;
         self.take_order();
-        self.applier.release_unless_pending();
+        if self.deployer.is_catching_up() {
+            self.applier.withhold_until_caught_up();
+        } else {
+            self.applier.release_unless_pending();
+        }
         self.failures
             .report_lost_service(&self.applier, &self.deployer)
             .await;
@@ -396,8 +400,8 @@ impl Executor {
         };
         self.applier.runner.output.learn_secrets(&prepared.secrets);
 
-        // A site's files contain the host's name. Identify them by their keys, so that only the
-        // first host has to stay healthy for the default time.
+        // Identify a site's files by their keys, because stored halts and state files have that digest.
+        // `describe_hook` adds the digest of the files themselves.
         let version = if self.applier.plan.is_service() && prepared.files.is_ok() {
             prepared.state.clone()
         } else {
@@ -458,7 +462,10 @@ impl Executor {
 
     fn describe_hook(&mut self) {
         let is_outdated = self.turn.sources.is_outdated;
-        let facts = self.turn.to_facts(&self.applier);
+        let mut facts = self.turn.to_facts(&self.applier);
+        if self.applier.plan.is_service() {
+            facts.rendered = self.prepared.as_ref().map(|files| files.digest.clone());
+        }
         self.deployer.describe(facts, is_outdated, Instant::now());
     }
 

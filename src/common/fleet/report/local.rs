@@ -85,6 +85,15 @@ impl Statuses {
         self.collect_parts(now, Items::clone)
     }
 
+    /// Returns the numbers of processes whose statuses have expired, and have left the report. Between
+    /// two pushes, [`Self::collect`] gives another result only if one of these numbers has changed.
+    pub(super) fn count_outdated(&self, now: Instant) -> [usize; 2] {
+        [Duration::ZERO, RETENTION].map(|age| {
+            let expiries = self.0.values().map(|(expiry, _)| *expiry);
+            expiries.filter(|expiry| now >= *expiry + age).count()
+        })
+    }
+
     /// Returns the statuses of everything but hooks.
     pub(super) fn collect_without_hooks(&self, now: Instant) -> Items {
         self.collect_parts(now, Items::without_hooks)

@@ -55,9 +55,19 @@ struct ReporterState {
     /// The callbacks to run when a status update from a local process changes the report. A
     /// callback is removed once it returns false.
     listeners: Vec<Box<dyn Fn() -> bool + Send>>,
-    /// The last report before its limits were applied, and the result. Measuring and hashing a large
-    /// report costs much more than comparing it.
-    cached: Option<(Report, DigestedReport)>,
+    cached: Option<CachedReport>,
+}
+
+/// The last report, with what it was built from. The leader reads it for each decision, and copying,
+/// measuring or hashing the statuses of many hooks would cost more than the decision.
+struct CachedReport {
+    /// The report without its items.
+    head: Report,
+    /// The result of `Statuses::count_outdated`, or `None` if statuses have arrived since.
+    outdated: Option<[usize; 2]>,
+    /// The items before the limits of a report were applied.
+    items: Items,
+    digested: DigestedReport,
 }
 
 /// A report with the digest of its JSON.
@@ -110,6 +120,7 @@ impl Reporter {
         let now = Instant::now();
         let has_changed = !state.statuses.is_repetition(&push, now);
         state.statuses.push(push, now);
+        state.outdate_cache();
 
         if has_changed {
             state.listeners.retain(|listener| listener());
@@ -163,34 +174,48 @@ impl Reporter {
     }
 
     pub fn report_with_digest(&self) -> DigestedReport {
-        let unbounded = self.assemble(Statuses::collect);
-        if let Some((known, digested)) = &self.state().cached
-            && *known == unbounded
-        {
-            return digested.clone();
-        }
+        let head = self.describe_host();
+        let now = Instant::now();
+        let mut state = self.state();
+        let outdated = Some(state.statuses.count_outdated(now));
 
-        let mut report = unbounded.clone();
-        report.bound();
-        let digested = DigestedReport {
-            digest: digest(&to_json(&report)),
-            report: Arc::new(report),
+        let cached = state.cached.take().filter(|cached| cached.head == head);
+        let current = match cached {
+            Some(cached) if cached.outdated == outdated => cached,
+            cached => {
+                let items = state.statuses.collect(now);
+                let items = state.add_earlier(items, head.is_starting);
+                let digested = match cached {
+                    Some(cached) if cached.items == items => cached.digested,
+                    Some(_) | None => DigestedReport::new(head.clone(), items.clone()),
+                };
+                CachedReport {
+                    head,
+                    outdated,
+                    items,
+                    digested,
+                }
+            }
         };
-        self.state().cached = Some((unbounded, digested.clone()));
-        digested
+        state.cached.insert(current).digested.clone()
     }
 
     /// Returns the report without its hooks. Every hook with `rollout` polls the host's services, so
     /// the cost of whole reports would grow with the square of the number of hooks.
     pub fn report_without_hooks(&self) -> Report {
-        let mut report = self.assemble(Statuses::collect_without_hooks);
+        let mut report = self.describe_host();
+        let mut state = self.state();
+        let items = state.statuses.collect_without_hooks(Instant::now());
+        report.items = state.add_earlier(items, report.is_starting);
+
         // Also leave out the hooks that were inherited from the daemon's last run.
         report.items.hooks.clear();
         report.bound();
         report
     }
 
-    fn assemble(&self, collect: fn(&Statuses, Instant) -> Items) -> Report {
+    /// Returns the report without its items.
+    fn describe_host(&self) -> Report {
         let certificate_expiry = (self.find_expiry)();
         let state = &mut *self.state();
 
@@ -210,7 +235,7 @@ impl Reporter {
             time.elapsed() < shown_for
         });
 
-        let mut report = Report {
+        Report {
             refused: state
                 .refused
                 .values()
@@ -219,13 +244,8 @@ impl Reporter {
             certificate_expiry,
             refusal: state.refusal.clone().map(|(_, reason)| reason),
             is_starting: self.created.elapsed() < STARTING_FOR,
-            items: collect(&state.statuses, Instant::now()),
             ..state.report.clone()
-        };
-        if report.is_starting {
-            report.items.inherit(&mut state.earlier);
         }
-        report
     }
 
     /// Loads the statuses that the daemon saved before it restarted. During startup, a hook or
@@ -237,12 +257,41 @@ impl Reporter {
             items,
         }) = serde_json::from_slice(json)
         {
-            self.state().earlier = items;
+            let mut state = self.state();
+            state.earlier = items;
+            state.outdate_cache();
         }
     }
 
     fn state(&self) -> MutexGuard<'_, ReporterState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl ReporterState {
+    /// Adds the statuses from before a restart of the daemon to `items`, while it `is_starting`.
+    fn add_earlier(&mut self, mut items: Items, is_starting: bool) -> Items {
+        if is_starting {
+            items.inherit(&mut self.earlier);
+        }
+        items
+    }
+
+    fn outdate_cache(&mut self) {
+        if let Some(cached) = &mut self.cached {
+            cached.outdated = None;
+        }
+    }
+}
+
+impl DigestedReport {
+    fn new(head: Report, items: Items) -> Self {
+        let mut report = Report { items, ..head };
+        report.bound();
+        Self {
+            digest: digest(&to_json(&report)),
+            report: Arc::new(report),
+        }
     }
 }
 

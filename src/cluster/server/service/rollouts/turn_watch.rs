@@ -1,6 +1,7 @@
 //! Serves the long polls with which hooks and reboots wait for their turn. A single task checks the
 //! queue on behalf of all polls, and responds to a poll when its status changes.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -20,9 +21,13 @@ use crate::service::Service;
 /// Recomputing is expensive in a large fleet, so a burst of changes shares one recomputation.
 const EVALUATION_PAUSE: Duration = Duration::from_millis(10);
 
-/// The share of each open poll in a longer `EVALUATION_PAUSE`. A recomputation examines every poll,
+/// The share of each polling host in a longer `EVALUATION_PAUSE`. A recomputation examines every poll,
 /// so this keeps its CPU time from growing with the square of the fleet.
-const EVALUATION_PAUSE_PER_POLL: Duration = Duration::from_micros(750);
+const EVALUATION_PAUSE_PER_HOST: Duration = Duration::from_micros(750);
+
+/// The lowest ratio of that pause to the duration of the recomputation. The hooks of one host take
+/// their turns one after another, so a fixed share for each of them would delay every turn.
+const EVALUATION_PAUSE_FACTOR: u32 = 10;
 
 /// The interval at which the rollout queue is re-evaluated even if no rollout record has changed.
 /// Polling is needed because a service announcement can unblock a host without changing any record.
@@ -94,6 +99,12 @@ impl TurnWatchers {
             self.added.notify_one();
         }
         queue_status
+    }
+
+    fn count_hosts(&self) -> u32 {
+        let watchers = lock(&self.watchers);
+        let hosts = BTreeSet::from_iter(watchers.iter().map(|watcher| &watcher.host));
+        u32::try_from(hosts.len()).unwrap_or(u32::MAX)
     }
 
     fn count(&self) -> u32 {
@@ -249,8 +260,10 @@ impl Service {
         let mut records = self.handle.watch_records();
         loop {
             records.mark_unchanged();
+            let started = Instant::now();
             let has_waiters = self.update_turn_watchers();
-            let pause = EVALUATION_PAUSE_PER_POLL * self.turn_watchers.count();
+            let pause = (EVALUATION_PAUSE_PER_HOST * self.turn_watchers.count_hosts())
+                .max(started.elapsed() * EVALUATION_PAUSE_FACTOR);
             sleep(pause.clamp(EVALUATION_PAUSE, RECHECK_INTERVAL)).await;
 
             tokio::select! {

@@ -27,6 +27,10 @@ use crate::hook::status::{self, Condition, EXTENSION, HookStatus, Statuses};
 /// The interval between reports while urgent changes keep coming, so that many of them share one report.
 const URGENT_REPORT_PAUSE: Duration = Duration::from_millis(20);
 
+/// The share of each hook in a longer `URGENT_REPORT_PAUSE`. A report has every hook, so this keeps the
+/// CPU time of a change from growing with the square of their number.
+const REPORT_PAUSE_PER_HOOK: Duration = Duration::from_millis(5);
+
 /// The interval at which the hooks' status is reported if nothing urgent has changed.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 
@@ -281,7 +285,10 @@ impl Notify {
                 keep_alive_due = Instant::now() + limit / KEEP_ALIVES_MAX;
             }
             self.report();
-            pace.pause(URGENT_REPORT_PAUSE).await;
+
+            let hooks = u32::try_from(self.count_hooks()).unwrap_or(u32::MAX);
+            let pause = (REPORT_PAUSE_PER_HOOK * hooks).min(every);
+            pace.pause(pause.max(URGENT_REPORT_PAUSE)).await;
         }
     }
 

@@ -508,7 +508,7 @@ def test_a_resumed_host_gets_traffic_only_with_the_change_that_it_has_missed(sit
 
     site.ctl("host", "resume", drained.name)
     site.wait_for_blocker(drained, "busy", "second")
-    wait_for_announcer(drained, "withdrawn")
+    wait_for_announcer(drained, "withdrawn for a turn")
     assert not has_key(drained)
 
     gate.unlink()

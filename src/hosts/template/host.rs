@@ -74,6 +74,14 @@ impl HostVariable {
         Ok(())
     }
 
+    /// Uses the facts of an earlier process until the local daemon responds.
+    pub fn assume(&self, earlier: &HostFacts) {
+        let mut facts = lock(&self.0);
+        if facts.name.is_none() && earlier.name.is_some() {
+            facts.clone_from(earlier);
+        }
+    }
+
     /// Returns the host's name and address, as last fetched from the local daemon.
     pub fn facts(&self) -> HostFacts {
         lock(&self.0).clone()

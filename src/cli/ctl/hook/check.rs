@@ -131,10 +131,10 @@ pub(crate) async fn check(
 }
 
 /// Returns an error if more hooks take turns than the cluster accepts from one host, and one of them
-/// would fail for that. A hook whose turns are only implied works without them.
+/// would fail for that. Only a site's hooks do, because any other hook works without its turns.
 fn check_rollout_count(plans: &[StatePlan]) -> Option<String> {
     let count = plans.iter().filter(|plan| plan.at_once.is_some()).count();
-    if count <= ROLLOUTS_OF_HOST_MAX || !plans.iter().any(StatePlan::has_written_rollout) {
+    if count <= ROLLOUTS_OF_HOST_MAX || !plans.iter().any(StatePlan::requires_turns) {
         return None;
     }
     Some(format!(

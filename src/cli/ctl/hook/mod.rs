@@ -242,14 +242,8 @@ fn check(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
             let names = names_or_all(&hooks, matches)?;
             session::block_on(None, async {
                 // Only these hooks are this host's own. A path may name the hook of any host.
-                let mut errors = other_etcd::check_rollouts(global, &hooks, &names).await;
-                let checked = check::check(global, &hooks, &names, must_render, state).await;
-                if errors.is_empty() {
-                    return checked;
-                }
-
-                errors.extend(checked.err().map(|exit| exit.message));
-                Err(Exit::plain(1, errors.join("\n")))
+                other_etcd::warn_of_turns(global, &hooks, &names).await;
+                check::check(global, &hooks, &names, must_render, state).await
             })
         }
     }

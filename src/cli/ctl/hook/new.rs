@@ -134,7 +134,7 @@ mod tests {
             oxetcd_hookfile::loaded_units::list_named_units(&hook),
             ["proxy.service"]
         );
-        assert!(hook.implies_rollback() && hook.implies_turns());
+        assert!(hook.rolls_back() && hook.takes_turns());
         assert!(hook.list_warnings().is_empty());
     }
 }

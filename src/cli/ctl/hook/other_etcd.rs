@@ -18,6 +18,7 @@ use oxetcd_hookfile::schema::opt_in::read_opt_in;
 use crate::GlobalOptions;
 use crate::frame::mode::Mode;
 use crate::frame::session::{self, Session};
+use crate::frame::terminal::log::print_line;
 
 /// The longest wait for a server, in a command that also works without one.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -38,11 +39,6 @@ pub(super) fn find_anonymously(mode: Mode, matches: &ArgMatches) -> Option<Other
 pub(super) fn list_errors(server: &OtherEtcd, name: &str, hook: &Hook) -> Vec<String> {
     let member = &server.member;
     let mut errors = Vec::new();
-    if hook.at_once.is_some() {
-        errors.push(format!(
-            "{name}: error: `rollout` needs oxetcd, but {member} is etcd; remove `rollout`"
-        ));
-    }
     if hook.api == Api::V2 && !server.has_v2 {
         errors.push(format!(
             "{name}: error: it watches v2 keys, but the etcd at {member} serves only v3; add `api: v3`"
@@ -75,35 +71,34 @@ pub(super) async fn check_grpc(
     of_v3.into_iter().map(describe).collect()
 }
 
-/// Returns an error for each of the hooks `names` that writes `rollout`, if this host cannot take turns.
-pub(super) async fn check_rollouts(
-    global: &GlobalOptions,
-    hooks: &HookDirectory,
-    names: &[String],
-) -> Vec<String> {
-    let has_rollout = |name: &&String| hooks.read(name).is_ok_and(|hook| hook.at_once.is_some());
-    let in_turns = Vec::from_iter(names.iter().filter(has_rollout));
+/// Warns of each of the hooks `names` that takes turns, if this host cannot take them.
+pub(super) async fn warn_of_turns(global: &GlobalOptions, hooks: &HookDirectory, names: &[String]) {
+    let takes_turns = |name: &&String| hooks.read(name).is_ok_and(|hook| hook.takes_turns());
+    let in_turns = Vec::from_iter(names.iter().filter(takes_turns));
     if in_turns.is_empty() {
-        return Vec::new();
+        return;
     }
 
     let client = Session::new(global).client;
     let answer = timeout(TIMEOUT, client.fetch_own_name()).await;
     if !matches!(answer, Ok(Err(RecordError::Hostless(_)))) {
-        return Vec::new();
+        return;
     }
 
-    let describe = |name: &String| {
-        format!(
-            "{name}: error: `rollout` needs a member or a worker on this host, and the hook reaches none; run a worker here, or remove `rollout`"
-        )
-    };
-    in_turns.into_iter().map(describe).collect()
+    for name in in_turns {
+        let text = "warning: this host takes no turns, because the hook reaches no member or worker on it; run a worker here";
+        print_line(Some(name), text);
+    }
 }
 
 /// Returns the warnings about a hook that runs on that server.
 pub(super) fn list_warnings(hook: &Hook) -> Vec<String> {
     let mut warnings = hook.list_warnings();
+    if hook.takes_turns() {
+        warnings.push(String::from(
+            "the hosts take no turns, because the server is not oxetcd",
+        ));
+    }
     if !hook.after.is_empty() {
         warnings.push(String::from(
             "`after` waits only for the hooks of this host, because the server is not oxetcd",

@@ -5,6 +5,7 @@ pub mod deployer;
 pub mod evidence;
 mod machine;
 pub mod preparation;
+pub mod release;
 mod status;
 #[cfg(test)]
 mod tests;

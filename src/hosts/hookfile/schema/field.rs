@@ -10,7 +10,7 @@ use oxetcd_base::yaml::node::{Node, Value};
 use oxetcd_base::yaml::report::quoted;
 use oxetcd_template::watched::tree::{clean, is_within};
 
-use super::keys::{AT_ONCE, WAIT_KEYS};
+use super::keys::WAIT_KEYS;
 use crate::schema::wait::Wait;
 
 /// The longest timeout or debounce time: a day.
@@ -87,7 +87,7 @@ pub(super) fn name_of(key: &Node) -> String {
 }
 
 // Follow YAML 1.2 for unquoted scalars, so that `yes` and `0644` are strings.
-fn as_bool(node: &Node) -> Option<bool> {
+pub(super) fn as_bool(node: &Node) -> Option<bool> {
     match node.plain()? {
         "true" | "True" | "TRUE" => Some(true),
         "false" | "False" | "FALSE" => Some(false),
@@ -313,31 +313,6 @@ pub(super) fn on_failure(node: &Node) -> Result<OnFailure, Expected> {
         Some("rollback") => Ok(OnFailure::Rollback),
         _ => expected("rollback, stop or continue", node),
     }
-}
-
-/// Parses the `rollout` setting, and returns the number of hosts that may apply a change concurrently.
-/// Returns `None` for `rollout: false`.
-pub(super) fn rollout(node: &Node) -> Result<Option<u32>, Expected> {
-    const WHAT: &str = "{at-once: NUMBER} or false";
-    if as_bool(node) == Some(false) {
-        return Ok(None);
-    }
-    if let Some(key) = node.other_keys(&[AT_ONCE]).next() {
-        return Err(Expected::stray_key(&name_of(key), key, WHAT));
-    }
-
-    let Some(value) = node.get(AT_ONCE) else {
-        return expected(WHAT, node);
-    };
-    let count = as_count::<u32>(value).filter(|count| *count > 0);
-    count.map(Some).ok_or_else(|| {
-        Expected::inside(
-            AT_ONCE,
-            value,
-            "a number of hosts, 1 or more",
-            &describe(value),
-        )
-    })
 }
 
 /// Parses the `wait` setting: the debounce time (`min`) and the maximum delay (`max`).

@@ -18,6 +18,7 @@ use oxetcd_template::confd::conversion::is_converted;
 use oxetcd_template::watched::subject::Subject;
 
 use super::field::{self, Expected, OnFailure, Reader};
+use super::guards::{self, WrittenGuards};
 use super::keys::HookKind::{self, Any, Events, State};
 use super::keys::{ACTIONS, HOOK_KEYS, names};
 use super::path_item::{self, PathItem};
@@ -58,16 +59,12 @@ pub struct Hook {
     pub keeps_failures: bool,
     /// Whether the hook stops when the last attempt of its command fails (`on-failure: stop`).
     pub stops: bool,
-    /// Whether the hook writes `on-failure: rollback`. See also [`Hook::implies_rollback`].
-    pub rolls_back: bool,
     /// The health check that must pass after the main command.
     pub verify: Option<Vec<String>>,
     /// The time for which `verify` must keep passing.
     pub healthy_for: Option<Duration>,
     /// The hold of the first host of a rollout, in place of `healthy_for`.
     pub canary_healthy_for: Option<Duration>,
-    /// The written number of hosts that may apply a change concurrently. See also [`Hook::implies_turns`].
-    pub at_once: Option<u32>,
     pub guards: WrittenGuards,
     /// The maximum number of commands that run at once; at least 1.
     pub concurrency: u16,
@@ -115,14 +112,6 @@ pub struct KeySource {
     /// The host or `@ROLE` whose entry in `targets` applies. Only the hook of a site has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target: Option<String>,
-}
-
-/// The settings that take the place of an implied guard.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct WrittenGuards {
-    pub has_on_failure: bool,
-    /// Whether the hook has `rollout: false`.
-    pub declines_turns: bool,
 }
 
 /// A script that stops at its first failure.
@@ -571,7 +560,7 @@ impl Fields<'_> {
 
         let retries = self.optional("retry", field::count);
         let keeps_failures = !is_by_state && retries.is_none() && on_failure.is_none();
-        let rollout = self.optional("rollout", field::rollout);
+        let rollout = self.optional("rollout", guards::rollout);
 
         let template_dests = templates.iter().map(|template| template.dest.clone());
         let dests = template_dests.chain(paths.iter().map(|item| item.dest.clone()));
@@ -596,14 +585,12 @@ impl Fields<'_> {
             retries: retries.unwrap_or(if keeps_failures { RETRIES } else { 0 }),
             keeps_failures,
             stops: on_failure == Some(OnFailure::Stop),
-            rolls_back: on_failure == Some(OnFailure::Rollback),
             verify: self.optional("verify", field::command),
             healthy_for: self.optional("healthy-for", hold),
             canary_healthy_for: self.optional("canary-healthy-for", field::duration),
-            at_once: rollout.flatten(),
             guards: WrittenGuards {
-                has_on_failure: on_failure.is_some(),
-                declines_turns: rollout == Some(None),
+                on_failure,
+                rollout,
             },
             concurrency: self
                 .optional("concurrency", field::concurrency)
@@ -681,8 +668,9 @@ impl Fields<'_> {
 
     /// Rejects the settings that mean nothing in a hook that takes no turns.
     fn check_needs_turns(&mut self, hook: &Hook) {
-        let has_rollout = self.mapping.get("rollout").is_some() && !hook.guards.declines_turns;
-        if has_rollout || hook.implies_turns() {
+        // An invalid `rollout` has its own problem.
+        let is_unreadable = self.mapping.get("rollout").is_some() && hook.guards.rollout.is_none();
+        if is_unreadable || hook.takes_turns() {
             return;
         }
 
@@ -726,19 +714,14 @@ impl Fields<'_> {
         }
     }
 
-    /// Rejects `on-failure: rollback` if the hook has no templates, or runs nothing that could fail.
+    /// Rejects `on-failure: rollback` if the hook has no files.
     fn check_rollback(&mut self) {
-        let has = |name| self.mapping.get(name).is_some();
-        let expected = if !self.has_files() {
-            "stop or continue, since a hook without `templates` has no files to roll back"
-        } else if !ACTIONS.into_iter().any(has) && !has("verify") {
-            "stop or continue, since without `command` or `verify` nothing can fail after the files are replaced"
-        } else {
-            return;
-        };
-
-        if let Some(value) = self.mapping.get("on-failure") {
-            self.refuse("on-failure", Expected::at(value, expected, "rollback"));
+        if let Some(value) = self.mapping.get("on-failure")
+            && !self.has_files()
+        {
+            let what =
+                "stop or continue, since a hook without `templates` has no files to roll back";
+            self.refuse("on-failure", Expected::at(value, what, "rollback"));
         }
     }
 

@@ -1,27 +1,100 @@
-//! The guards that a hook gets without writing them: a rollback, and turns. This module does no I/O.
-//!
-//! [`Hook::rolls_back`] and [`Hook::at_once`] hold only what is written, because they are part of the
-//! hook's identity, and because an implied guard spares expiring keys while a written one does not.
+//! A hook's guards: a rollback, and turns. A default means the same whether or not the hook writes it,
+//! so only this module and the hook's identity know what is written. This module does no I/O.
 
+use oxetcd_base::yaml::node::Node;
+
+use super::field::{Expected, OnFailure, as_bool, as_count, describe, expected, name_of};
 use super::file::Hook;
+use super::keys::{AT_ONCE, EXPIRING_KEYS};
+
+/// The settings `on-failure` and `rollout`, if the hook has them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct WrittenGuards {
+    pub(super) on_failure: Option<OnFailure>,
+    pub(super) rollout: Option<Rollout>,
+}
+
+/// The value of the setting `rollout`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Rollout {
+    Declined,
+    Turns { at_once: u32, expiring_keys: bool },
+}
+
+impl Rollout {
+    pub(super) fn to_at_once(self) -> Option<u32> {
+        match self {
+            Self::Declined => None,
+            Self::Turns { at_once, .. } => Some(at_once),
+        }
+    }
+}
 
 impl Hook {
-    /// Returns whether a failure rolls back although the hook has no `on-failure`.
-    pub fn implies_rollback(&self) -> bool {
-        let can_fail = self.turn.unit_action.is_some() || self.verify.is_some();
-        can_fail && self.has_files() && !self.guards.has_on_failure && self.site.is_none()
+    /// Returns whether a failure restores the last good files.
+    pub fn rolls_back(&self) -> bool {
+        match self.guards.on_failure {
+            Some(action) => action == OnFailure::Rollback,
+            // A site writes all guards of its hooks.
+            None => self.has_files() && self.site.is_none(),
+        }
     }
 
-    /// Returns whether hosts take turns although the hook has no `rollout`.
-    pub fn implies_turns(&self) -> bool {
-        let has_rollout = self.at_once.is_some() || self.guards.declines_turns;
-        (self.restarts_units() || self.verify.is_some()) && !has_rollout && self.site.is_none()
+    /// Returns the number of hosts that may apply a change concurrently, or `None` if they take no turns.
+    pub fn at_once(&self) -> Option<u32> {
+        if let Some(rollout) = self.guards.rollout {
+            return rollout.to_at_once();
+        }
+
+        let may_interrupt_service = self.restarts_units() || self.verify.is_some();
+        (may_interrupt_service && self.site.is_none()).then_some(1)
     }
 
     /// Returns whether the hook takes turns on a host that can take them.
     pub fn takes_turns(&self) -> bool {
-        self.at_once.is_some() || self.implies_turns()
+        self.at_once().is_some()
     }
+
+    /// Returns whether a change of expiring keys waits for a turn too. A site's keys are all settings,
+    /// because its balancers follow their backends apart from those keys.
+    pub fn takes_turns_for_expiring_keys(&self) -> bool {
+        match self.guards.rollout {
+            Some(Rollout::Turns { expiring_keys, .. }) => expiring_keys || self.site.is_some(),
+            Some(Rollout::Declined) | None => false,
+        }
+    }
+}
+
+/// Parses the `rollout` setting.
+pub(super) fn rollout(node: &Node) -> Result<Rollout, Expected> {
+    const WHAT: &str = "{at-once: NUMBER}, {expiring-keys: true}, both, or false";
+    if as_bool(node) == Some(false) {
+        return Ok(Rollout::Declined);
+    }
+    if let Some(key) = node.other_keys(&[AT_ONCE, EXPIRING_KEYS]).next() {
+        return Err(Expected::stray_key(&name_of(key), key, WHAT));
+    }
+    if node.pairs().is_empty() {
+        return expected(WHAT, node);
+    }
+
+    let refuse = |name, value, what| Expected::inside(name, value, what, &describe(value));
+    let at_once = match node.get(AT_ONCE) {
+        Some(value) => as_count::<u32>(value)
+            .filter(|count| *count > 0)
+            .ok_or_else(|| refuse(AT_ONCE, value, "a number of hosts, 1 or more"))?,
+        None => 1,
+    };
+    let expiring_keys = match node.get(EXPIRING_KEYS) {
+        Some(value) => {
+            as_bool(value).ok_or_else(|| refuse(EXPIRING_KEYS, value, "true or false"))?
+        }
+        None => false,
+    };
+    Ok(Rollout::Turns {
+        at_once,
+        expiring_keys,
+    })
 }
 
 #[cfg(test)]
@@ -31,29 +104,37 @@ mod tests {
     const FILE: &str = "templates: [{inline: x, dest: /a}]";
 
     #[test]
-    fn guards_are_implied_by_what_can_fail_unless_the_hook_chooses_itself() {
-        for (files, settings, rollback, turns) in [
-            (FILE, "command: load", false, false),
-            (FILE, "reload: app", true, false),
-            (FILE, "restart: app", true, true),
-            (FILE, "verify: ping", true, true),
-            ("", "restart: app", false, true),
-            ("", "reload: app", false, false),
-            (FILE, "verify: ping\non-failure: continue", false, true),
-            (FILE, "verify: ping\non-failure: stop", false, true),
-            (FILE, "verify: ping\non-failure: rollback", false, true),
-            (FILE, "verify: ping\nrollout: false", true, false),
-            (FILE, "verify: ping\nrollout: {at-once: 2}", true, false),
-        ] {
+    fn a_written_default_means_what_the_default_means() {
+        #[rustfmt::skip]
+        let cases = [
+            (FILE, "", true, None, false),
+            (FILE, "on-failure: rollback", true, None, false),
+            (FILE, "command: load", true, None, false),
+            (FILE, "reload: app", true, None, false),
+            (FILE, "restart: app", true, Some(1), false),
+            (FILE, "verify: ping", true, Some(1), false),
+            ("", "restart: app", false, Some(1), false),
+            ("", "reload: app", false, None, false),
+            (FILE, "verify: ping\non-failure: continue", false, Some(1), false),
+            (FILE, "verify: ping\non-failure: stop", false, Some(1), false),
+            (FILE, "verify: ping\non-failure: rollback", true, Some(1), false),
+            (FILE, "verify: ping\nrollout: false", true, None, false),
+            (FILE, "verify: ping\nrollout: {at-once: 2}", true, Some(2), false),
+            (FILE, "rollout: {expiring-keys: false}", true, Some(1), false),
+            (FILE, "rollout: {expiring-keys: true}", true, Some(1), true),
+            (FILE, "rollout: {at-once: 2, expiring-keys: true}", true, Some(2), true),
+        ];
+        for (files, settings, rollback, at_once, expiring_keys) in cases {
             let text = format!("key: /a\n{files}\n{settings}");
             let hook = parse(&text).expect(&text);
-            let implied = (hook.implies_rollback(), hook.implies_turns());
-            assert_eq!(implied, (rollback, turns), "{text}");
+            assert_eq!(hook.rolls_back(), rollback, "{text}");
+            assert_eq!(hook.at_once(), at_once, "{text}");
+            assert_eq!(hook.takes_turns_for_expiring_keys(), expiring_keys);
         }
     }
 
     #[test]
-    fn the_default_of_0_8_0_in_writing_leaves_the_identity_alone() {
+    fn a_default_has_no_part_in_the_identity() {
         let to_identity = |rest: &str| {
             let hook = parse(&format!("key: /a\n{FILE}\nverify: ping\n{rest}"));
             hook.expect("a hook").to_identity()
@@ -61,6 +142,7 @@ mod tests {
         assert_eq!(to_identity("on-failure: continue"), to_identity(""));
         assert!(to_identity("").contains("rolls_back: false"));
         assert!(to_identity("").contains("at_once: None"));
+        assert!(!to_identity("rollout: {at-once: 1}").contains("expiring"));
     }
 
     #[test]

@@ -13,7 +13,9 @@ use std::time::Duration;
 use oxetcd_base::api::Api;
 use oxetcd_fleet::rollout::MinHealthy;
 
-use super::file::{Hook, WrittenGuards};
+use super::field::OnFailure;
+use super::file::Hook;
+use super::guards::Rollout;
 use super::literal::quote;
 use super::path_item::{PathItem, PathKind};
 use super::settings::{FileSettings, OnDrift, VarsKey};
@@ -41,17 +43,10 @@ impl Hook {
             // Only state hooks store their identity.
             keeps_failures: _,
             stops,
-            rolls_back,
             verify,
             healthy_for,
             canary_healthy_for,
-            at_once,
-            // `on-failure: continue` was once the default, and had no part in the identity.
-            guards:
-                WrittenGuards {
-                    has_on_failure: _,
-                    declines_turns,
-                },
+            guards,
             concurrency,
             templates,
             paths,
@@ -73,6 +68,12 @@ impl Hook {
             source: _,
             is_detached: _,
         } = self;
+
+        // The identity has only what is written, because the defaults have changed between releases.
+        let rolls_back = &(guards.on_failure == Some(OnFailure::Rollback));
+        let at_once = &guards.rollout.and_then(Rollout::to_at_once);
+        let declines_turns = &(guards.rollout == Some(Rollout::Declined));
+        let delays_expiring_keys = &(self.takes_turns_for_expiring_keys() && self.site.is_none());
 
         let files = FileSettings {
             strict: self.was_strict().then_some(true),
@@ -111,6 +112,7 @@ impl Hook {
             .field_unless("min_healthy", min_healthy, &None)
             .field_unless("canary_healthy_for", canary_healthy_for, &None)
             .field_unless("declines_turns", declines_turns, &false)
+            .field_unless("expiring_keys", delays_expiring_keys, &false)
             .finish()
     }
 }

@@ -82,8 +82,8 @@ pub const HOOK_KEYS: &[HookKey] = &[
     example(Any, "environment", Variables, "{SITE: a}", "Additional environment variables."),
     default(Any, "timeout", Number, "300", "Timeout for the command, in seconds or with a unit."),
     example(Any, "on-failure", Choice(&["continue", "stop", "rollback"]), "continue", "Action after the last failed attempt: continue; stop the hook until its \
-        file changes or the service restarts; or, with templates, rollback to the last files that passed (default with files and \
-        reload, restart or verify: rollback)."),
+        file changes or the service restarts; or, with templates, rollback to the last files that passed (default with files: \
+        rollback)."),
     default(Any, "show-output", Choice(&["root", "readers", "none"]), "root", "Users who see the output of a failed step, or of an event hook's \
         command, on other hosts: root, readers (of the hook's keys) or none."),
     default(Any, "strict", Switch, "true", "Refuse a type mistake in a template, such as arithmetic on the text of a key, and \
@@ -124,15 +124,15 @@ pub const HOOK_KEYS: &[HookKey] = &[
     example(State, "canary-healthy-for", Number, "2m", "In a hook that takes turns, the time for which the first host must stay \
         healthy, in place of healthy-for.").since(6),
     example(State, "rollout", OptionalGroup(ROLLOUT_KEYS), "{at-once: 1}", "Take turns with the hosts whose hooks have the same name and \
-        key: at most at-once of them are changing or broken; false for no turns (default with restart or verify: one at a time, \
-        except for expiring keys)."),
+        key: at most at-once of them are changing or broken; false for no turns. Keys with a TTL or a lease wait for a turn only \
+        with expiring-keys: true (default if the hook restarts a unit or has verify: one host at a time)."),
     example(State, "services", Texts, "[web]", "Services that a turn affects, each by its unit or by the NAME in \
-        /services/NAME; [] for none (default: the units in reload or restart; with a written rollout, all that the host announces)."),
+        /services/NAME; [] for none (default: the units that the hook reloads or restarts, or else all that the host announces)."),
     example(State, "min-healthy", Number, "majority", "In a hook that takes turns, the instances of each service that a turn or a reboot must \
         leave healthy: a number, or majority (default: 1)."),
     default(State, "withdraw", Switch, "true", "Withdraw the services named in services before the command, and announce them \
         again after verify has passed."),
-    default(State, "follower", Switch, "true", "Without a written rollout, be a subscriber: make turns, drains and reboots wait until this hook has applied \
+    default(State, "follower", Switch, "true", "Be a subscriber: make turns, drains and reboots wait until this hook has applied \
         the announcements that it watches."),
     default(State, "wait", Group(WAIT_KEYS), "{min: 1, max: 10}", "Time without further changes before the hook acts (min), and \
         the longest delay after a change (max), in seconds or with a unit. With the default times, the hook acts at once on an apply, an undo, \
@@ -142,8 +142,9 @@ pub const HOOK_KEYS: &[HookKey] = &[
 /// The settings that say what a hook does after a change. They exclude each other.
 pub(super) const ACTIONS: [&str; 3] = ["reload", "restart", "command"];
 
-const ROLLOUT_KEYS: &[(&str, Shape)] = &[(AT_ONCE, Number)];
+const ROLLOUT_KEYS: &[(&str, Shape)] = &[(AT_ONCE, Number), (EXPIRING_KEYS, Switch)];
 pub(super) const AT_ONCE: &str = "at-once";
+pub(super) const EXPIRING_KEYS: &str = "expiring-keys";
 
 pub(super) const WAIT_KEYS: &[(&str, Shape)] = &[("min", Number), ("max", Number)];
 

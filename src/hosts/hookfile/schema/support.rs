@@ -4,12 +4,15 @@ use oxetcd_base::util::plural::join_names;
 use oxetcd_base::yaml::node::Node;
 
 use super::file::read_mapping;
-use super::keys::{FILE_ITEM_KEYS, HOOK_KEYS, SCHEMA_MIN, TEMPLATE_ITEM_KEYS};
+use super::keys::{EXPIRING_KEYS, FILE_ITEM_KEYS, HOOK_KEYS, SCHEMA_MIN, TEMPLATE_ITEM_KEYS};
 use super::path_item::list_item_nodes;
 use super::site_keys::SITE_KEYS;
 
 /// The first `HOOK_SCHEMA` whose hosts know `rollout: false`.
 const SCHEMA_OF_DECLINED_TURNS: u32 = 5;
+
+/// The first `HOOK_SCHEMA` whose hosts know `rollout.expiring-keys`.
+const SCHEMA_OF_EXPIRING_KEYS: u32 = 6;
 
 /// Names those of `hosts` that do not understand the hook with this `text`, and the remedy. Each
 /// host comes with the `HOOK_SCHEMA` that it has reported.
@@ -62,6 +65,9 @@ fn list_schemas(hook: &Node) -> Vec<u32> {
         for key in SITE_KEYS {
             note(site, key.name, key.schema);
         }
+    }
+    if let Some(rollout) = hook.get("rollout") {
+        note(rollout, EXPIRING_KEYS, SCHEMA_OF_EXPIRING_KEYS);
     }
 
     if hook.get("rollout").is_some_and(|rollout| !rollout.is_map()) {

@@ -53,9 +53,9 @@ impl Default for TurnSettings {
 }
 
 impl TurnSettings {
-    /// Returns warnings about settings that have no effect in this hook. `has_rollout` says that it
-    /// writes `rollout`, and `awaits_service` that it has `verify` or takes turns.
-    pub fn list_warnings(&self, has_rollout: bool, awaits_service: bool) -> Vec<&'static str> {
+    /// Returns warnings about settings that have no effect in this hook. `delays_facts` says that it
+    /// takes turns for expiring keys, and `awaits_service` that it has `verify` or takes turns.
+    pub fn list_warnings(&self, delays_facts: bool, awaits_service: bool) -> Vec<&'static str> {
         let mut warnings = Vec::new();
 
         if !self.withdraws && self.services.as_ref().is_none_or(Vec::is_empty) {
@@ -64,9 +64,9 @@ impl TurnSettings {
         if self.verify_timeout.is_some() && !awaits_service {
             warnings.push("`verify-timeout` has no effect without `verify` or `rollout`; `timeout` limits the command");
         }
-        if !self.may_follow && has_rollout {
+        if !self.may_follow && delays_facts {
             warnings.push(
-                "`follower` has no effect, because a hook with `rollout` is never a subscriber",
+                "`follower` has no effect, because a hook that takes turns for expiring keys is never a subscriber",
             );
         }
         warnings

@@ -48,7 +48,7 @@ impl Hook {
         let mut keys = self.more_keys.iter().chain([&self.key]);
         let follows_services =
             keys.any(|key| key.trim_start_matches('/').split('/').next() == Some("services"));
-        follows_services && self.at_once.is_none()
+        follows_services && !self.takes_turns_for_expiring_keys()
     }
 
     /// Returns the names in `services` that should already exist on a host; none without turns.

@@ -101,7 +101,7 @@ fn keys_of_the_other_kind_are_refused() {
 fn a_rollback_needs_files_and_something_that_can_fail() {
     let files = "key: /a\ntemplates: [{inline: x, dest: /x}]\non-failure: rollback\n";
     let hook = parse(&format!("{files}verify: [ping, 1]\n")).expect("a hook");
-    assert!(hook.rolls_back && !hook.stops);
+    assert!(hook.rolls_back() && !hook.stops);
     assert_eq!(hook.verify.expect("words"), ["ping", "1"]);
     for (text, said) in [
         (files, "without `command` or `verify`"),
@@ -147,7 +147,7 @@ fn a_hold_needs_verify() {
 fn a_rollout_has_a_number_of_hosts() {
     let text = |value: &str| format!("key: /a\ncommand: x\nonce: true\nrollout: {value}\n");
     assert_eq!(
-        parse(&text("{at-once: 2}")).expect("a hook").at_once,
+        parse(&text("{at-once: 2}")).expect("a hook").at_once(),
         Some(2)
     );
     for bad in [

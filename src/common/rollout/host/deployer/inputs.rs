@@ -28,8 +28,6 @@ pub struct Settings {
     /// Whether a first run is a change like any other: it takes a turn until its keys have passed on all
     /// hosts, and its rollback removes the new files. A site decides that by its units instead.
     pub guards_first_run: bool,
-    /// Whether the hook rolls back without writing `on-failure: rollback`.
-    pub has_implied_rollback: bool,
     /// Whether the hook has `reload` or `restart`.
     pub names_units: bool,
     /// Whether the hook has `restart`, and systemd can show a late crash of those units.
@@ -177,10 +175,6 @@ impl Settings {
     /// Returns whether the hook has `verify`, rolls back or takes turns.
     pub(super) fn is_guarded(&self) -> bool {
         self.definition.has_verify || self.definition.rolls_back || self.has_rollout()
-    }
-
-    pub(super) fn has_written_rollback(&self) -> bool {
-        self.definition.rolls_back && !self.has_implied_rollback
     }
 
     pub(super) fn has_rollout(&self) -> bool {

@@ -21,8 +21,6 @@ pub(super) struct Refresh {
     retry: RetryTimer,
     /// The reason why the last refresh with those keys has failed.
     failure: Option<String>,
-    /// Whether that failure is rolled back, as a written `on-failure: rollback` asks.
-    is_rolled_back: bool,
     /// Whether the machine has had no chance to act since the last refresh.
     pub(super) has_just_run: bool,
 }
@@ -39,7 +37,6 @@ impl Refresh {
     /// Returns the hook's status, given that of its permanent keys.
     pub(super) fn to_status(&self, status: Status) -> Status {
         match &self.failure {
-            Some(reason) if self.is_rolled_back => Status::RolledBack(reason.clone()),
             Some(reason) => Status::Failed(reason.clone()),
             None if self.is_owed() && status == Status::UpToDate => Status::Changing,
             None => status,
@@ -48,7 +45,6 @@ impl Refresh {
 
     pub(super) fn retry_now(&mut self) {
         self.retry = RetryTimer::default();
-        self.is_rolled_back = false;
     }
 }
 
@@ -85,7 +81,6 @@ impl Deployer {
         let may_act = facts.stop.is_none() && !facts.lacks_claims && !self.is_held;
         may_act
             && self.refresh.is_owed()
-            && !self.refresh.is_rolled_back
             && self.machine.is_between_changes()
             && self.clearance().wait.is_none()
             && self.refresh.retry.is_due(now, wake)
@@ -96,12 +91,7 @@ impl Deployer {
         self.begin_trial(TrialKind::Refresh)
     }
 
-    pub(super) fn finish_refresh(
-        &mut self,
-        result: Result<(), Fault>,
-        facts: &HostFacts,
-        now: Instant,
-    ) {
+    pub(super) fn finish_refresh(&mut self, result: Result<(), Fault>, now: Instant) {
         let fault = match result {
             Ok(()) => {
                 self.refresh.owed = None;
@@ -114,10 +104,6 @@ impl Deployer {
 
         self.refresh.failure = Some(fault.reason);
         self.refresh.retry.back_off(now);
-        if self.settings.has_written_rollback() && facts.is_command_pending {
-            self.refresh.is_rolled_back = true;
-            self.repair.recreate_files();
-        }
     }
 
     /// Records that newer keys have ended the change `trial`.

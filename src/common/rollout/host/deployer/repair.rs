@@ -47,11 +47,6 @@ impl Repair {
         }
     }
 
-    /// Schedules a return to the last good files without a turn.
-    pub(super) fn recreate_files(&mut self) {
-        self.phase = Some(RepairPhase::Starting(TrialKind::Recreate));
-    }
-
     pub(super) fn awaits_probe(&self) -> bool {
         self.phase == Some(RepairPhase::Probing)
     }

@@ -308,7 +308,7 @@ impl Deployer {
         now: Instant,
     ) -> Option<TrialOutcome> {
         if trial.kind == TrialKind::Refresh {
-            self.finish_refresh(result, facts, now);
+            self.finish_refresh(result, now);
             return None;
         }
 
@@ -381,8 +381,7 @@ impl Deployer {
             false
         } else {
             let has_survived = self.settings.names_units || !trial.findings.is_after_command;
-            is_first_run && self.removes_files()
-                || self.settings.has_implied_rollback && has_survived
+            is_first_run && self.removes_files() || has_survived
         };
         self.machine.retry_rolled_back(retries && result.is_err());
     }

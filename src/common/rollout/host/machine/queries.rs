@@ -29,6 +29,11 @@ impl Machine {
         self.progress.unfinished().is_none()
     }
 
+    /// Returns whether the last attempt at a change has failed, whether or not it was rolled back.
+    pub fn has_failed(&self) -> bool {
+        self.is_broken() || self.is_undone()
+    }
+
     pub(crate) fn has_never_passed(&self) -> bool {
         self.facts.has_never_passed
     }

@@ -10,6 +10,7 @@ use oxetcd_base::api::Api;
 use oxetcd_client::Client;
 use oxetcd_fleet::history::HistoryQuery;
 use oxetcd_fleet::rollout::View;
+use oxetcd_rollout::host::release::TurnScope;
 use oxetcd_template::watched::subject::Subject;
 use oxetcd_template::watched::tree::Tree;
 use oxetcd_template::watched::v3::{self, Warnings, to_index};
@@ -33,21 +34,14 @@ enum PastSource {
     History,
 }
 
-/// The values that the expiring keys get in an earlier version.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Expiring {
-    Past,
-    /// They keep their present values, and are no part of the version's digest.
-    Present,
-}
-
 /// Reads the watched keys as they were at the earlier version `wanted`. Returns `None` if that
-/// version can no longer be reconstructed.
+/// version can no longer be reconstructed. Only the permanent keys of the result are reliable, unless
+/// the version's digest covers all keys.
 pub(crate) async fn read_past(
     client: &Arc<Client>,
     subjects: &[Subject],
     wanted: &View,
-    expiring: Expiring,
+    scope: TurnScope,
 ) -> Option<Tree> {
     let present = read_parts(client, subjects, 0, &[], &mut Warnings::default())
         .await
@@ -65,19 +59,17 @@ pub(crate) async fn read_past(
             // values.
             let _ = timeout(
                 SETTLE_MAX,
-                rewind(client, subject, part, source, wanted.index, expiring),
+                rewind(client, subject, part, source, wanted.index, scope),
             )
             .await;
             part.index = wanted.index;
         }
 
-        let mut tree = Tree::join(parts);
-        let mut identified = tree.clone();
-        if expiring == Expiring::Present {
-            identified = tree.without_expiring();
-            tree = Tree::join(present.clone()).with_permanent_keys_of(&tree, &[]);
-            tree.index = wanted.index;
-        }
+        let tree = Tree::join(parts);
+        let identified = match scope {
+            TurnScope::Releases => tree.without_expiring(),
+            TurnScope::Everything => tree.clone(),
+        };
 
         let is_wanted = |state: String| {
             wanted.has_values_of(&View {
@@ -98,7 +90,7 @@ async fn rewind(
     tree: &mut Tree,
     source: PastSource,
     index: u64,
-    expiring: Expiring,
+    scope: TurnScope,
 ) -> Option<()> {
     let index = match source {
         PastSource::Store => index,
@@ -119,7 +111,7 @@ async fn rewind(
         // Restore only permanent values then. The removal of an expired key has no TTL of its own.
         let previous = event.prev_node.as_ref().unwrap_or(&event.node);
         let was_expiring = previous.expiration.is_some() || event.action == "expire";
-        if expiring == Expiring::Present && was_expiring {
+        if scope == TurnScope::Releases && was_expiring {
             tree.assume(&event.node.key, None, warnings);
             continue;
         }

@@ -51,7 +51,7 @@ impl KeyReadError {
 }
 
 /// Reads the keys linearizably. Returns the store index, and each digest by which a rollout may identify
-/// their values. That depends on whether a hook has copies, and on whether its turns are implied.
+/// their values. That depends on whether a hook has copies, and on whether it takes turns for expiring keys.
 pub async fn read_state(
     client: &Arc<Client>,
     subjects: &[Subject],

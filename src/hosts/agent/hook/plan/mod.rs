@@ -2,7 +2,7 @@
 //!
 //! - This file has the plan of an event hook or `exec-watch`, and `state` has that of a state hook.
 //! - `units` has the types in which a plan holds the decisions about its units.
-//! - `guards` tells implied turns and rollbacks from written ones.
+//! - `guards` says what the turns and the rollback cover.
 //! - `owners` accepts the owners that a step has yet to create.
 //! - `effective` completes a definition with what only this host knows.
 //! - `resolver` and `secrecy_cache` are the caches that a plan keeps between renderings.

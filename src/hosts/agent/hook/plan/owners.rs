@@ -58,7 +58,7 @@ impl StatePlan {
             self.state.clone(),
         )?;
         plan.is_from_change = self.is_from_change;
-        plan.implied.clone_from(&self.implied);
+        plan.turn_refusal.clone_from(&self.turn_refusal);
         Ok(plan)
     }
 }

@@ -3,10 +3,9 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use oxetcd_base::util::mutex::lock;
 use oxetcd_hookfile::copies::list_implied_directories;
 use oxetcd_hookfile::schema::directory::HookDirectory;
 use oxetcd_hookfile::schema::file::Hook;
@@ -24,6 +23,7 @@ use oxetcd_template::host::HostVariable;
 use oxetcd_template::watched::subject::Subject;
 use oxetcd_template::watched::tree::Tree;
 
+use super::guards::TurnRefusal;
 use super::resolver::Resolver;
 use super::secrecy_cache::SecrecyCache;
 use super::units::{UnitFiles, UnitTurn};
@@ -36,8 +36,8 @@ use crate::hook::process::user::{self, UserError};
 /// attempt.
 pub(crate) const RETRY: &str = "retry";
 
-pub(crate) const BALANCER_WARNING: &str = "it follows announced services and has `rollout`, so a balancer would send requests to a \
-    stopped backend until its turn; remove `rollout`";
+pub(crate) const BALANCER_WARNING: &str = "it follows announced services and takes turns for expiring keys, so a balancer would \
+    send requests to a stopped backend until its turn; remove `expiring-keys` from `rollout`";
 
 /// The `verify-timeout` of a hook that sets neither that nor `timeout`.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -86,7 +86,9 @@ pub struct StatePlan {
     pub(crate) rolls_back: bool,
     /// The number of hosts that may apply a change concurrently, or `None` if the hook takes no turns.
     pub at_once: Option<u32>,
-    pub(crate) implied: ImpliedGuards,
+    pub(crate) turn_refusal: TurnRefusal,
+    /// The keys at which the rollout was halted when the hook started, once the hook has asked for them.
+    pub(crate) halted_state: Arc<OnceLock<Option<String>>>,
     /// Whether the guards differ from the hook's own, because they include those of `previous`.
     pub(crate) has_inherited_guards: bool,
     pub(crate) hook: Arc<Hook>,
@@ -101,35 +103,6 @@ pub struct StatePlan {
     pub(crate) unit_files: UnitFiles,
     /// The decisions about the units in `reload` or `restart`. Only the plan for one turn has them.
     pub(crate) unit_turn: Option<Arc<UnitTurn>>,
-}
-
-/// The guards that a plan has although its hook does not write them. Clones share their cells.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct ImpliedGuards {
-    pub(crate) has_turns: bool,
-    pub(crate) has_rollback: bool,
-    /// The reason why this host takes no turns, while the cluster refuses them.
-    turn_refusal: Arc<Mutex<Option<String>>>,
-    /// The encoded last good files, if some of them must stay off the disk.
-    pub(crate) good_in_memory: Arc<Mutex<Option<Vec<u8>>>>,
-}
-
-impl ImpliedGuards {
-    fn of(hook: &Hook) -> Self {
-        Self {
-            has_turns: hook.implies_turns(),
-            has_rollback: hook.implies_rollback(),
-            ..Self::default()
-        }
-    }
-
-    pub(crate) fn find_turn_refusal(&self) -> Option<String> {
-        lock(&self.turn_refusal).clone()
-    }
-
-    pub(crate) fn set_turn_refusal(&self, reason: Option<String>) {
-        *lock(&self.turn_refusal) = reason;
-    }
 }
 
 /// The resolved settings of one item of `templates` or `files`.
@@ -197,13 +170,10 @@ impl StatePlan {
             probe: probe.filter(|probe| hook.verify == Some(probe.to_words())),
             spec: Arc::new(spec),
             stops: hook.stops,
-            rolls_back: hook.rolls_back || hook.implies_rollback(),
-            at_once: if hook.implies_turns() {
-                Some(1)
-            } else {
-                hook.at_once
-            },
-            implied: ImpliedGuards::of(hook),
+            rolls_back: hook.rolls_back(),
+            at_once: hook.at_once(),
+            turn_refusal: TurnRefusal::default(),
+            halted_state: Arc::default(),
             has_inherited_guards: false,
             hook: Arc::new(hook.clone()),
             directory: directory.to_owned(),
@@ -270,7 +240,7 @@ impl StatePlan {
     /// Returns whether an announcer that adds or removes a service instance waits for this hook to
     /// apply that change. A load balancer's hook is the typical example.
     pub(crate) fn is_follower(&self) -> bool {
-        !self.has_written_rollout() && self.hook.turn.may_follow
+        !self.hook.takes_turns_for_expiring_keys() && self.hook.turn.may_follow
     }
 
     /// Returns the names in the hook's `services` setting. Returns an empty list if the hook takes

@@ -14,24 +14,26 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 
-use oxetcd_base::util::mutex::lock;
 use oxetcd_hookfile::wanted::{Content, Rendered};
 use oxetcd_system::host::atomic_file::{self, Attributes, Chown, MODE_BITS, Owner};
 use oxetcd_system::host::extended_attributes::ExtendedAttributes;
 use oxetcd_template::text::TEXT_BYTES_MAX;
 
-use super::backup;
 use super::claim::check_tree_path;
 use super::drift::has_edit_of_turn;
 use super::lineage::{Contents, Lineage};
 use super::owned::OwnedPaths;
 use super::state_file::RenderRecord;
+use super::{backup, volatile};
 use crate::hook::output::{self, NEW, WriteError, directory};
 use crate::hook::plan::state::{FilePlan, StatePlan};
 use crate::saved_file;
 
 /// The version of the `NAME.good` file format. Format 1 has no directories.
 const FORMAT: u32 = 2;
+
+/// The name of the whole set on a tmpfs, if the hook has a file on one.
+const VOLATILE_NAME: &str = "good";
 
 /// A snapshot of a hook's output files, by path.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,6 +43,17 @@ pub(crate) struct FileSet {
     files: BTreeMap<PathBuf, SavedPath>,
     #[serde(default, skip_serializing_if = "Lineage::is_empty")]
     lineage: Lineage,
+    /// The files on a tmpfs whose content this set lacks. On disk, those are all files on a tmpfs. In
+    /// memory, they are the files whose copies a reboot has lost, and which must be rendered again.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    volatile: BTreeMap<PathBuf, VolatileFile>,
+}
+
+/// A file of a [`FileSet`] without its content.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct VolatileFile {
+    digest: String,
+    empty: SavedPath,
 }
 
 /// The saved state of one output path.
@@ -77,7 +90,7 @@ impl FileSet {
     pub(crate) fn capture(plan: &StatePlan) -> Result<Self, WriteError> {
         let mut set = Self::default();
         let dests = OwnedPaths::peek(&plan.state).list_managed(plan);
-        set.complete(plan, &RenderRecord::default(), &dests)?;
+        set.complete(&RenderRecord::default(), &dests)?;
         Ok(set)
     }
 
@@ -95,14 +108,15 @@ impl FileSet {
         let mut set = Self::read_saved(plan)?.unwrap_or_default();
         dests.extend(OwnedPaths::peek(&plan.state).list_managed(plan));
         set.files.retain(|dest, _| dests.contains(dest));
-        set.complete(plan, record, &dests)?;
+        set.volatile.retain(|dest, _| dests.contains(dest));
+        set.complete(record, &dests)?;
 
         // The saved `set` can be outdated, if a full disk kept it from being updated. Use the files
         // on disk instead, provided that they are exactly what the hook last applied.
         let mut present = Self::default();
         if !record.is_command_pending
             && !set.is_recorded_in(record)
-            && present.complete(plan, record, &dests).is_ok()
+            && present.complete(record, &dests).is_ok()
             && present.is_recorded_in(record)
         {
             return Ok(present);
@@ -112,43 +126,49 @@ impl FileSet {
 
     /// Returns whether this set is what the hook last applied.
     pub(crate) fn is_recorded_in(&self, record: &RenderRecord) -> bool {
-        self.files
-            .iter()
-            .all(|(dest, entry)| match record.files.get(dest) {
-                Some(digest) => entry.has(digest),
-                None => *entry == SavedPath::Absent && !record.files.is_empty(),
-            })
+        let is_recorded = |(dest, entry): (_, &SavedPath)| match record.files.get::<PathBuf>(dest) {
+            Some(digest) => entry.has(digest),
+            None => *entry == SavedPath::Absent && !record.files.is_empty(),
+        };
+        self.files.iter().all(is_recorded) && self.has_lost_only(&record.files)
+    }
+
+    /// Returns whether the set has the content of all its files.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.volatile.is_empty()
+    }
+
+    /// Returns whether each file whose content is lost has its entry in `digests`.
+    fn has_lost_only(&self, digests: &BTreeMap<PathBuf, String>) -> bool {
+        let mut lost = self.volatile.iter();
+        lost.all(|(dest, file)| digests.get(dest) == Some(&file.digest))
     }
 
     fn read_saved(plan: &StatePlan) -> Result<Option<Self>, WriteError> {
         let path = plan.good_path();
-        if let Some(bytes) = &*lock(&plan.implied.good_in_memory) {
-            return serde_json::from_slice(bytes)
-                .map_err(|error| WriteError::reading(&path, error.into()));
-        }
-
         let remedy = "remove it to take the present files as the last good ones";
-        saved_file::read(&path, remedy).map_err(|error| WriteError::reading(&path, error))
+        let saved: Option<Self> =
+            saved_file::read(&path, remedy).map_err(|error| WriteError::reading(&path, error))?;
+        let Some(saved) = saved else {
+            return Ok(None);
+        };
+
+        let whole = volatile::find(&plan.state, VOLATILE_NAME)
+            .and_then(|path| saved_file::peek::<Self>(&path))
+            .filter(|whole| whole.to_durable(plan) == saved);
+        Ok(Some(whole.unwrap_or(saved)))
     }
 
-    /// Durably saves this set as the last good files.
-    ///
-    /// An implied rollback keeps the files of a tmpfs only in memory, because they may be secret.
+    /// Durably saves this set as the last good files. The content of a file on a tmpfs stays on a tmpfs.
     pub(crate) fn save(&self, plan: &StatePlan) -> Result<(), WriteError> {
         let path = plan.good_path();
         let write = || {
-            let mut bytes = serde_json::to_vec(self)?;
-            if plan.implied.has_rollback && plan.list_volatile_dests().next().is_some() {
-                let mut durable = self.clone();
-                durable
-                    .files
-                    .retain(|dest, _| backup::locate(plan, dest).is_some());
-                durable.lineage = Lineage::default();
-
-                let whole = std::mem::replace(&mut bytes, serde_json::to_vec(&durable)?);
-                *lock(&plan.implied.good_in_memory) = Some(whole);
+            let durable = self.to_durable(plan);
+            if !durable.is_complete() {
+                saved_file::write(&volatile::reserve(&plan.state, VOLATILE_NAME)?, self)?;
             }
 
+            let bytes = serde_json::to_vec(&durable)?;
             if fs::read(&path).is_ok_and(|found| found == bytes) {
                 return Ok(());
             }
@@ -158,14 +178,32 @@ impl FileSet {
         write().map_err(|error| WriteError::new(&path, error))
     }
 
+    /// Returns the part of this set that may be written to a disk.
+    fn to_durable(&self, plan: &StatePlan) -> Self {
+        let mut durable = self.clone();
+        let mut is_volatile = BTreeMap::new();
+
+        for (dest, entry) in &self.files {
+            let is_volatile = is_volatile
+                .entry(dest.parent())
+                .or_insert_with(|| backup::locate(plan, dest).is_none());
+            if *is_volatile && matches!(entry, SavedPath::File { .. }) {
+                let mut empty = entry.clone();
+                empty.set_content(&[]);
+                let digest = entry.to_digest().unwrap_or_default();
+
+                durable.files.remove(dest);
+                durable.lineage = Lineage::default();
+                let file = VolatileFile { digest, empty };
+                durable.volatile.insert(dest.clone(), file);
+            }
+        }
+        durable
+    }
+
     /// Adds each output file that is not yet in this rollback set, by reading the file from disk.
-    /// If an unfinished change has already replaced the file, reads its backup instead.
-    ///
-    /// An implied rollback reads no backup. Its own changes save the files first, so that change has
-    /// begun without a rollback, as in an earlier release, and its files may have been in use for long.
     fn complete(
         &mut self,
-        plan: &StatePlan,
         record: &RenderRecord,
         dests: &BTreeSet<PathBuf>,
     ) -> Result<(), WriteError> {
@@ -190,14 +228,11 @@ impl FileSet {
                 continue;
             }
 
-            let mut entry = read(dest)?;
-            let working = record.working.get(dest);
-            let is_replaced =
-                record.is_command_pending && working.is_some_and(|digest| !entry.has(digest));
-            if is_replaced && !plan.implied.has_rollback {
-                let backup = backup::locate(plan, dest);
-                entry = backup.map_or(Ok(entry), |path| SavedPath::read(&path))?;
+            let entry = read(dest)?;
+            if (self.volatile.get(dest)).is_some_and(|lost| !entry.has(&lost.digest)) {
+                continue;
             }
+            self.volatile.remove(dest);
             self.files.insert(dest.clone(), entry);
         }
 
@@ -210,8 +245,11 @@ impl FileSet {
     /// Call this if another program had edited the file before it was copied, so that a rollback
     /// does not restore that edit.
     pub(crate) fn set_content(&mut self, file: &Rendered) {
-        if let Some(SavedPath::File { base64, .. }) = self.files.get_mut(&file.dest) {
-            *base64 = STANDARD.encode(file.content.as_bytes());
+        if let Some(lost) = self.volatile.remove(&file.dest) {
+            self.files.insert(file.dest.clone(), lost.empty);
+        }
+        if let Some(entry) = self.files.get_mut(&file.dest) {
+            entry.set_content(file.content.as_bytes());
         }
     }
 
@@ -220,15 +258,23 @@ impl FileSet {
         self.files.retain(|dest, _| !dests.contains(dest));
     }
 
-    /// Excludes each path within a copied tree that exists in only one of this set and `wanted`. Its key
-    /// has appeared or expired since, which a rollback must not reverse.
-    pub(crate) fn forget_outdated_copies(&mut self, plan: &StatePlan, wanted: &[Rendered]) {
-        let wanted = BTreeSet::from_iter(wanted.iter().map(|path| path.dest.as_path()));
+    /// Gives the set the content of `rendered`, which is its release with other facts.
+    ///
+    /// Excludes each path within a copied tree that exists in only one of the two. Its key has appeared
+    /// or expired since, which a rollback must not reverse.
+    pub(crate) fn renew(&mut self, plan: &StatePlan, rendered: &[Rendered]) {
+        let wanted = BTreeSet::from_iter(rendered.iter().map(|path| path.dest.as_path()));
         self.files.retain(|dest, good| {
             let is_copy = plan.find_exact_item(dest).is_none() && plan.find_item(dest).is_some();
             let has_existed = *good != SavedPath::Absent;
             !is_copy || has_existed == wanted.contains(dest.as_path())
         });
+
+        for file in rendered {
+            self.set_content(file);
+        }
+        self.volatile.clear();
+        self.lineage.keep_proven(None);
     }
 
     /// Replaces the content of `files` in the saved set, and leaves its other paths as they are.
@@ -368,13 +414,14 @@ impl FileSet {
 
     /// Returns whether the template's `mode` or `owner` differs from that of the file's last good version.
     pub(crate) fn has_other_attributes(plan: &StatePlan, file: &FilePlan) -> bool {
-        let saved = saved_file::peek::<Self>(&plan.good_path());
+        let mut saved = saved_file::peek::<Self>(&plan.good_path()).unwrap_or_default();
+        let volatile = saved.volatile.remove(&file.dest).map(|file| file.empty);
         let Some(
             SavedPath::File {
                 mode, user, group, ..
             }
             | SavedPath::Directory { mode, user, group },
-        ) = saved.unwrap_or_default().files.remove(&file.dest)
+        ) = saved.files.remove(&file.dest).or(volatile)
         else {
             return false;
         };
@@ -386,23 +433,26 @@ impl FileSet {
 
     /// Returns whether none of the files existed when this set was recorded.
     pub(crate) fn is_empty(&self) -> bool {
-        self.files.values().all(|entry| *entry == SavedPath::Absent)
+        self.is_complete() && self.files.values().all(|entry| *entry == SavedPath::Absent)
     }
 
     /// Returns whether every file in this set matches its entry in `digests`.
     pub(crate) fn has_digests(&self, digests: &BTreeMap<PathBuf, String>) -> bool {
         let mut files = self.files.iter();
         files.all(|(dest, entry)| digests.get(dest).is_some_and(|digest| entry.has(digest)))
+            && self.has_lost_only(digests)
     }
 
     /// Returns whether each file of this set has the same content in `other`.
     pub(crate) fn is_within(&self, other: &Self) -> bool {
-        self.files.iter().all(|(dest, entry)| {
-            let found = other.files.get(dest);
-            // A rollback leaves a new directory in which the service has stored files.
-            let is_left = |found: &SavedPath| *entry == SavedPath::Absent && found.is_directory();
-            found.is_some_and(|found| found.has_content_of(entry) || is_left(found))
-        })
+        self.is_complete()
+            && self.files.iter().all(|(dest, entry)| {
+                let found = other.files.get(dest);
+                // A rollback leaves a new directory in which the service has stored files.
+                let is_left =
+                    |found: &SavedPath| *entry == SavedPath::Absent && found.is_directory();
+                found.is_some_and(|found| found.has_content_of(entry) || is_left(found))
+            })
     }
 
     /// Saves the files that other programs have put in place of a directory, a link or an absent
@@ -461,6 +511,12 @@ impl FileSet {
 impl SavedPath {
     fn is_directory(&self) -> bool {
         matches!(self, Self::Directory { .. })
+    }
+
+    fn set_content(&mut self, content: &[u8]) {
+        if let Self::File { base64, .. } = self {
+            *base64 = STANDARD.encode(content);
+        }
     }
 
     /// Removes what is at `dest`, unless this entry can be written over it.

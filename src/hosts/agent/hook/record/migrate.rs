@@ -7,14 +7,19 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use serde::Deserialize;
 use serde_json::Value;
 
 use oxetcd_base::access::site_layout::UNIT_DIRECTORY;
 use oxetcd_hookfile::schema::announcer::HostLocation;
 use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_hookfile::site::find_announcer;
+use oxetcd_rollout::host::release::{InputDigests, Ledger};
 
+use super::release;
 use super::state_file::RenderRecord;
+use crate::hook::plan::state::StatePlan;
+use crate::saved_file;
 
 /// The directory of the adapted copy that release 0.6.0 makes. systemd prefers it to the unit itself.
 const COPY_DIRECTORY: &str = "/etc/systemd/system.control";
@@ -79,6 +84,29 @@ pub(super) fn drop_announcer_path<T>(paths: &mut BTreeMap<PathBuf, T>, file: &Pa
         let path = path.to_string_lossy();
         !(path.starts_with(&start) && path.ends_with(&end))
     });
+}
+
+/// Converts the mark by which release 0.9.0 says that the files may have untried expiring keys.
+pub(super) fn convert_unsettled_facts(ledger: &mut Ledger) {
+    let passed = ledger.passed.as_ref();
+    ledger.has_untried_facts |= passed.is_some_and(|passed| passed.expiring == "unsettled");
+}
+
+/// Returns the expiring values that release 0.9.0 has saved in `NAME.release`, in base64, as far as
+/// the files in place have them.
+pub(super) fn read_facts_of_release(
+    plan: &StatePlan,
+    record: &RenderRecord,
+) -> Option<BTreeMap<String, String>> {
+    #[derive(Deserialize)]
+    struct Saved {
+        digests: InputDigests,
+        expiring: BTreeMap<String, String>,
+    }
+
+    let passed = record.ledger.passed.as_ref()?;
+    let saved: Saved = saved_file::peek(&plan.state.with_extension(release::KIND))?;
+    (saved.digests == *passed).then_some(saved.expiring)
 }
 
 /// Completes a `stored` origin of a release before 0.9.0. That has not recorded which keys are

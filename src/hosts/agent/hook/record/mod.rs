@@ -14,7 +14,8 @@
 //!
 //! - `backup`, `good` and `unchecked` keep earlier versions of the rendered files.
 //! - `lineage` chooses the version that a rollback restores.
-//! - `release` keeps the permanent keys that last passed, to render them with newer expiring keys.
+//! - `release` keeps the permanent keys that last passed, and `facts` the expiring keys that were last installed.
+//! - `volatile` keeps off the disk what a hook writes to a tmpfs.
 //! - `refusal` keeps the difference of a file that a site may not overwrite.
 //!
 //! What has changed since:
@@ -38,6 +39,7 @@ pub(crate) mod declared;
 pub(crate) mod drift;
 mod edits;
 pub(crate) mod error;
+pub(crate) mod facts;
 pub(crate) mod good;
 pub(crate) mod inheritance;
 pub(crate) mod lineage;
@@ -54,4 +56,5 @@ pub(crate) mod state_file;
 pub(crate) mod unchecked;
 pub(crate) mod undo;
 mod versions;
+pub(crate) mod volatile;
 pub(crate) mod writes;

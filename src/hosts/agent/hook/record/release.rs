@@ -1,12 +1,11 @@
 //! Remembers the *release* that last passed on this host: the permanent keys and the local templates.
 //!
-//! A hook with an implied guard renders that release again with the present expiring keys, both to
-//! follow those keys while a newer release is held back, and for a rollback. Once the hook has seen
-//! an expiring key, the permanent keys are saved in the file `NAME.release`. So are the expiring keys,
-//! because one that is made permanent keeps its value in force until that change passes here. The
-//! templates are always in the state file, because no history of the cluster has them.
+//! The host renders that release again with the newest expiring keys, both to follow those keys while
+//! a newer release is held back, and for a rollback. Once the hook has seen an expiring key, the
+//! permanent keys are saved in the file `NAME.release`. The templates are always in the state file,
+//! because no history of the cluster has them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -15,39 +14,42 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 
-use oxetcd_base::api::Api;
 use oxetcd_base::util::digest::digest;
 use oxetcd_hookfile::schema::template::TemplateText;
+use oxetcd_rollout::host::release::{Facts, InputDigests};
 use oxetcd_system::host::atomic_file::remove_if_exists;
+use oxetcd_template::host::HostFacts;
 use oxetcd_template::watched::tree::Tree;
 use oxetcd_template::watched::v3::Warnings;
 
-use super::backup;
-use super::state_file::{InputDigests, RenderRecord};
+use super::{facts, volatile};
 use crate::hook::plan::state::StatePlan;
 use crate::saved_file;
 
 /// The version of the `NAME.release` file format.
 const FORMAT: u32 = 1;
 
-/// The keys and the templates of one rendering.
-#[derive(Clone, Debug)]
+pub(super) const KIND: &str = "release";
+
+/// What an operator has chosen for a hook. It has no expiring value, so it cannot become stale.
+#[derive(Debug)]
 pub(crate) struct Release {
+    /// The digests of the release, without one of expiring keys.
     pub(crate) digests: InputDigests,
-    pub(crate) tree: Tree,
-    /// The keys that were rendered instead of `tree`, if it was combined with newer expiring keys.
-    pub(crate) refreshed: Option<Arc<Tree>>,
-    /// The expiring keys in `refreshed` that a newer release has made permanent.
-    pub(crate) held: BTreeSet<String>,
+    pub(crate) keys: Tree,
     /// The text of each template that is part of a local hook, by its destination.
     pub(crate) templates: BTreeMap<PathBuf, String>,
+    /// The host's name and address, for a rendering while its daemon is down.
+    pub(crate) host: HostFacts,
 }
 
-/// The parts of a release that tell whether its file is current.
-#[derive(PartialEq, Eq)]
-pub(crate) struct ReleaseSummary {
+/// What one set of files is rendered from.
+#[derive(Debug)]
+pub(crate) struct Basis {
+    pub(crate) release: Arc<Release>,
+    /// The keys of the release together with the facts.
+    pub(crate) tree: Tree,
     pub(crate) digests: InputDigests,
-    pub(crate) held: BTreeSet<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -57,16 +59,32 @@ struct SavedRelease {
     digests: InputDigests,
     /// The values of the permanent keys, in base64.
     keys: BTreeMap<String, String>,
-    /// The values of the expiring keys, in base64.
     #[serde(default)]
-    expiring: BTreeMap<String, String>,
-    /// The keys in `expiring` that a newer release has made permanent.
-    #[serde(default)]
-    held: BTreeSet<String>,
+    host: HostFacts,
+}
+
+impl Basis {
+    /// Describes a rendering of `tree`. This blocks, because it reads the templates and hashes all keys.
+    pub(crate) fn capture(plan: &StatePlan, tree: &Tree) -> Self {
+        Self::new(Arc::new(Release::capture(plan, tree)), tree)
+    }
+
+    /// Describes a rendering of `tree`, whose permanent keys are those of `release`.
+    pub(crate) fn new(release: Arc<Release>, tree: &Tree) -> Self {
+        let facts = Facts(tree.list_facts());
+        Self {
+            digests: InputDigests {
+                expiring: release.digest_beside(&facts),
+                ..release.digests.clone()
+            },
+            release,
+            tree: tree.clone(),
+        }
+    }
 }
 
 impl Release {
-    /// Describes a rendering of `tree`. This blocks, because it reads the templates and hashes all keys.
+    /// Describes the hook's present definition and templates, with the permanent keys of `tree`.
     pub(crate) fn capture(plan: &StatePlan, tree: &Tree) -> Self {
         // The definition of a hook from a key is one of its permanent keys.
         let mut templates = BTreeMap::new();
@@ -80,30 +98,27 @@ impl Release {
             }
         }
 
+        let keys = tree.without_expiring();
         let sources = templates.values().chain([&identity]);
         Self {
             digests: InputDigests {
-                permanent: plan.to_state(&tree.without_expiring()),
+                permanent: plan.to_state(&keys),
                 sources: digest(sources.map(String::as_bytes)),
-                expiring: tree.digest_expiring(),
+                expiring: String::new(),
             },
-            tree: tree.clone(),
-            refreshed: None,
-            held: BTreeSet::new(),
+            keys,
             templates,
+            host: plan.host.facts(),
         }
     }
 
-    /// Returns the keys from which the files were rendered.
-    pub(crate) fn rendered_keys(&self) -> &Tree {
-        self.refreshed.as_deref().unwrap_or(&self.tree)
+    pub(crate) fn has_key(&self, key: &str) -> bool {
+        self.keys.is_permanent(key)
     }
 
-    pub(crate) fn summarize(&self) -> ReleaseSummary {
-        ReleaseSummary {
-            digests: self.digests.clone(),
-            held: self.held.clone(),
-        }
+    /// Returns the digest of those `facts` that a rendering of this release uses.
+    pub(crate) fn digest_beside(&self, facts: &Facts) -> String {
+        facts.beside(|key| self.has_key(key)).to_digest()
     }
 
     /// Reads the saved release, if it is the one with these `digests`.
@@ -112,53 +127,46 @@ impl Release {
         digests: &InputDigests,
         templates: &BTreeMap<PathBuf, String>,
     ) -> Option<Self> {
-        let mut saved: SavedRelease = saved_file::peek(&plan.release_path())?;
+        let saved: SavedRelease = saved_file::peek(&plan.find_saved_keys(KIND))?;
         if !saved.digests.has_release_of(digests) {
             return None;
         }
 
-        // If the files have got other expiring keys since, a saved value may name a former primary.
-        // A held key has no newer value.
-        if saved.digests.expiring != digests.expiring {
-            saved.expiring.retain(|key, _| saved.held.contains(key));
+        let mut keys = Tree::empty("/", plan.subject.api, 0);
+        for (key, value) in &saved.keys {
+            let value = STANDARD.decode(value).ok()?;
+            keys.assume(key, Some(&value), &mut Warnings::default());
         }
-
-        let api = plan.subject.api;
-        let values = decode_keys(api, &saved.expiring)?;
-        let keys = saved.expiring.into_keys().collect();
-        let mut expiring = Tree::empty("/", api, 0);
-        expiring.keep(&values, &keys, &mut Warnings::default());
-
         Some(Self {
-            digests: digests.clone(),
-            tree: decode_keys(api, &saved.keys)?,
-            refreshed: Some(Arc::new(expiring)),
-            held: saved.held,
+            digests: saved.digests,
+            keys,
             templates: templates.clone(),
+            host: saved.host,
         })
     }
 
-    /// Saves the keys of this release. If the hook has a file whose content must stay off the disk,
-    /// removes the saved keys instead.
-    pub(crate) fn save(&self, plan: &StatePlan) -> io::Result<()> {
-        if plan.list_volatile_dests().next().is_some() {
-            return remove_if_exists(&plan.release_path());
-        }
+    pub(crate) fn is_any_saved(plan: &StatePlan) -> bool {
+        plan.find_saved_keys(KIND).exists()
+    }
 
-        let rendered = self.rendered_keys();
+    pub(crate) fn save(&self, plan: &StatePlan) -> io::Result<()> {
+        let keys = self.keys.list_permanent_keys().filter_map(|key| {
+            let value = self.keys.find(key)?.bytes()?;
+            Some((key.to_owned(), STANDARD.encode(value)))
+        });
         let saved = SavedRelease {
             format: FORMAT,
             digests: self.digests.clone(),
-            keys: encode_keys(&self.tree, self.tree.list_permanent_keys()),
-            expiring: encode_keys(rendered, rendered.list_expiring_keys().into_iter()),
-            held: self.held.clone(),
+            keys: keys.collect(),
+            host: self.host.clone(),
         };
-        saved_file::write(&plan.release_path(), &saved)
+        saved_file::write(&plan.place_saved_keys(KIND)?, &saved)
     }
 
     /// Returns a plan that renders the templates of this release, and no template that was added later.
     pub(crate) fn to_rendering_plan(&self, plan: &StatePlan) -> StatePlan {
         let mut plan = plan.clone();
+        plan.host.assume(&self.host);
         if self.templates.is_empty() {
             return plan;
         }
@@ -173,38 +181,9 @@ impl Release {
     }
 }
 
-impl StatePlan {
-    pub(crate) fn release_path(&self) -> PathBuf {
-        self.state.with_extension("release")
-    }
-
-    /// Returns whether a path on a tmpfs is missing although the hook has written it, as after a reboot.
-    pub(crate) fn has_lost_volatile_files(&self, record: &RenderRecord) -> bool {
-        let mut dests = self.list_volatile_dests();
-        dests.any(|dest| record.has_written(dest) && dest.symlink_metadata().is_err())
-    }
-
-    /// Lists the hook's paths that are on a tmpfs, while its state directory is not.
-    pub(crate) fn list_volatile_dests(&self) -> impl Iterator<Item = &PathBuf> {
-        let files = self.files.iter().filter(|file| !file.is_absent());
-        let dests = files.map(|file| &file.dest);
-        dests.filter(|dest| backup::locate(self, dest).is_none())
-    }
-}
-
-fn encode_keys<'k>(tree: &Tree, keys: impl Iterator<Item = &'k str>) -> BTreeMap<String, String> {
-    let encoded = keys.filter_map(|key| {
-        let value = tree.find(key)?.bytes()?;
-        Some((key.to_owned(), STANDARD.encode(value)))
-    });
-    encoded.collect()
-}
-
-fn decode_keys(api: Api, encoded: &BTreeMap<String, String>) -> Option<Tree> {
-    let mut tree = Tree::empty("/", api, 0);
-    for (key, value) in encoded {
-        let value = STANDARD.decode(value).ok()?;
-        tree.assume(key, Some(&value), &mut Warnings::default());
-    }
-    Some(tree)
+/// Removes the saved release and facts of a hook, and whatever it keeps on a tmpfs.
+pub(crate) fn remove_all(plan: &StatePlan) -> io::Result<()> {
+    remove_if_exists(&plan.state.with_extension(KIND))?;
+    remove_if_exists(&plan.state.with_extension(facts::KIND))?;
+    volatile::remove(&plan.state)
 }

@@ -11,18 +11,20 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use oxetcd_fleet::history::HistoryEntry;
-use oxetcd_fleet::rollout::{Phase, View};
+use oxetcd_fleet::rollout::Phase;
 use oxetcd_hookfile::schema::directory::check_private_file;
 use oxetcd_hookfile::schema::file::{Hook, KeySource};
 use oxetcd_hookfile::wanted::Content;
 use oxetcd_rollout::host::Progress;
 use oxetcd_rollout::host::evidence::HookEvidence;
 use oxetcd_rollout::host::preparation::Preparation;
+use oxetcd_rollout::host::release::Ledger;
 use oxetcd_system::host::atomic_file;
 
 use super::error::StateError;
 use super::lock_file::Lock;
 use super::site::SiteRecord;
+use super::{migrate, release};
 use crate::hook::plan::state::{RETRY, StatePlan};
 use crate::hook::status;
 use crate::saved_file;
@@ -34,9 +36,6 @@ const FORMAT: u32 = 2;
 /// The value that `HookEvidence::verified` stores in place of a digest if the hook has no `verify`
 /// command.
 pub(crate) const NO_VERIFY: &str = "none";
-
-/// The value of [`InputDigests::expiring`] while it is unknown which expiring keys the service runs.
-pub(crate) const UNSETTLED: &str = "unsettled";
 
 /// The content of a hook's state file: what it last applied, and the progress of any unfinished change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,15 +58,15 @@ pub(crate) struct RenderRecord {
     pub(crate) files: BTreeMap<PathBuf, String>,
     #[serde(skip_serializing_if = "FileWrites::is_empty")]
     pub(crate) writes: FileWrites,
-    /// What the last good files were rendered from. Only a hook with an implied guard records it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) inputs: Option<InputDigests>,
+    /// What the last good files were rendered from. Only a hook that rolls back or takes turns records it.
+    #[serde(flatten)]
+    pub(crate) ledger: Ledger,
     /// The texts of the local templates among those inputs, by destination.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) templates: BTreeMap<PathBuf, String>,
-    /// The latest rendering, by which such a hook recognizes a rolled-back change after its own restart.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) latest: Option<KnownVersion>,
+    /// The digest of the facts that were last installed, which are in `NAME.facts`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(crate) facts: String,
     /// Whether files were replaced and the command has not succeeded since.
     pub(crate) is_command_pending: bool,
     /// The digest that each file had before the pending change. A file is backed up only if it
@@ -113,41 +112,6 @@ pub(crate) struct RenderRecord {
     /// If so, the next run does not count as the hook's first.
     #[serde(skip)]
     pub(crate) had_other_key: bool,
-}
-
-/// The digests of what a hook's files are rendered from.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct InputDigests {
-    /// The state of the permanent keys, in the form of [`View::state`].
-    pub(crate) permanent: String,
-    /// The digest of a local hook's settings and template files.
-    pub(crate) sources: String,
-    /// The digest of the expiring keys; empty if there are none.
-    pub(crate) expiring: String,
-}
-
-/// The digests of a rendering and of its inputs.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct KnownVersion {
-    pub(crate) inputs: InputDigests,
-    pub(crate) rendered: String,
-    /// The digest that stands for the files in a change. It stays while only expiring keys change.
-    pub(crate) version: String,
-}
-
-impl InputDigests {
-    /// Returns whether at most the expiring keys differ.
-    pub(crate) fn has_release_of(&self, other: &Self) -> bool {
-        self.sources == other.sources && self.to_view(0).has_values_of(&other.to_view(0))
-    }
-
-    pub(crate) fn to_view(&self, index: u64) -> View {
-        View {
-            index,
-            state: self.permanent.clone(),
-            ..View::default()
-        }
-    }
 }
 
 /// The occasion on which a file was written.
@@ -281,19 +245,14 @@ impl RenderRecord {
         if plan.at_once.is_none() {
             self.forget_services();
         }
-        if !plan.separates_expiring_keys() && self.inputs.take().is_some() {
+
+        migrate::convert_unsettled_facts(&mut self.ledger);
+        if !plan.keeps_releases() && std::mem::take(&mut self.ledger).passed.is_some() {
             self.templates.clear();
-            self.latest = None;
-            atomic_file::remove_if_exists(&plan.release_path()).map_err(StateError::Write)?;
+            self.facts.clear();
+            release::remove_all(plan).map_err(StateError::Write)?;
         }
         Ok(())
-    }
-
-    /// Notes that the files are about to get other expiring keys, so that a refresh is owed until one passes.
-    pub(crate) fn unsettle_expiring_keys(&mut self) {
-        if let Some(inputs) = &mut self.inputs {
-            UNSETTLED.clone_into(&mut inputs.expiring);
-        }
     }
 
     /// Returns the digest of a file as the hook last wrote it, if that is known.

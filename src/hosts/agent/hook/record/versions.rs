@@ -44,9 +44,9 @@ impl HookPlan {
         }
 
         if let Self::State(present) = &mut plan
-            && present.implied.find_turn_refusal().is_some()
+            && present.turn_refusal.find().is_some()
         {
-            present.drop_implied_turns();
+            present.at_once = None;
         }
         plan
     }
@@ -113,14 +113,12 @@ impl StatePlan {
     /// Inherits `rollout` and `on-failure: rollback` from the hook's previous version. An edit that
     /// removes those settings is thus still applied in turns, and rolled back if it fails.
     pub(in crate::hook) fn succeed(&mut self, previous: Self) {
-        let own = (self.at_once, self.has_written_rollout(), self.rolls_back);
-        let has_written_rollback = self.has_written_rollback() || previous.has_written_rollback();
+        let own = (self.at_once, self.rolls_back);
 
         // A site's hook has other hosts than the hand-written one, so they share no rollout.
         if let Some(limit) = previous.at_once
             && previous.hook.site_name() == self.hook.site_name()
         {
-            self.implied.has_turns = !self.has_written_rollout() && previous.implied.has_turns;
             self.at_once = Some(
                 self.at_once
                     .map_or(limit, |configured| configured.min(limit)),
@@ -130,11 +128,8 @@ impl StatePlan {
         }
 
         self.rolls_back |= previous.rolls_back;
-        self.implied.has_rollback = self.rolls_back && !has_written_rollback && !self.is_service();
         self.stops &= !previous.rolls_back;
-        self.has_inherited_guards = own
-            != (self.at_once, self.has_written_rollout(), self.rolls_back)
-            || self.implied.has_rollback != self.hook.implies_rollback();
+        self.has_inherited_guards = own != (self.at_once, self.rolls_back);
         self.previous = Some(Arc::new(previous));
     }
 

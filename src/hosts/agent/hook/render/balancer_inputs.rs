@@ -4,9 +4,8 @@
 //! secrets, so that file is private.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::Arc;
-use std::{fmt, fs, io};
+use std::{fmt, fs};
 
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +28,8 @@ use crate::saved_file;
 
 /// The version of the `NAME.inputs` file format.
 const FORMAT: u32 = 1;
+
+const KIND: &str = "inputs";
 
 /// One version of a balancer, which can be rendered with any instances.
 pub(crate) struct BalancerInputs {
@@ -83,7 +84,7 @@ impl BalancerInputs {
 
     /// Reads the saved inputs, provided that they have the `expected` digest.
     pub(crate) fn load(plan: &StatePlan, expected: &str) -> Option<Self> {
-        let inputs = Self::parse(fs::read(to_path(plan)).ok()?);
+        let inputs = Self::parse(fs::read(plan.find_saved_keys(KIND)).ok()?);
         inputs.filter(|inputs| inputs.digest == expected)
     }
 
@@ -109,13 +110,17 @@ impl BalancerInputs {
 
     /// Saves `inputs` durably, or removes the saved ones if there are none.
     pub(crate) fn save(plan: &StatePlan, inputs: Option<&Self>) -> Result<(), WriteError> {
-        let path = to_path(plan);
-        let saved: io::Result<()> = match inputs {
-            Some(inputs) if fs::read(&path).is_ok_and(|found| found == inputs.json) => Ok(()),
-            Some(inputs) => atomic_file::write(&path, &inputs.json, atomic_file::PRIVATE).map(drop),
-            None => atomic_file::remove_if_exists(&path),
+        let save = || {
+            let path = plan.place_saved_keys(KIND)?;
+            match inputs {
+                Some(inputs) if fs::read(&path).is_ok_and(|found| found == inputs.json) => Ok(()),
+                Some(inputs) => {
+                    atomic_file::write(&path, &inputs.json, atomic_file::PRIVATE).map(drop)
+                }
+                None => atomic_file::remove_if_exists(&path),
+            }
         };
-        saved.map_err(|error| WriteError::new(&path, error))
+        save().map_err(|error| WriteError::new(&plan.find_saved_keys(KIND), error))
     }
 
     /// Returns the output of each template.
@@ -159,10 +164,6 @@ impl fmt::Debug for BalancerInputs {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("BalancerInputs").finish_non_exhaustive()
     }
-}
-
-fn to_path(plan: &StatePlan) -> PathBuf {
-    plan.state.with_extension("inputs")
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use oxetcd_client::Client;
 use oxetcd_template::watched::tree::Tree;
 
+use super::migrate::keep_halted_state;
 use super::prepare::{Prepared, prepare};
 use super::secrecy::hide_secrets;
 use super::secret_files::{FetchedMarks, fetch_hook_marks, list_secrets};
@@ -56,6 +57,7 @@ impl Prepared {
             }
         }
 
+        Box::pin(keep_halted_state(plan, tree, client, self)).await;
         hide_secrets(plan, tree, client, self).await;
         // A site knows which of its files use a secret, and gives them a default mode.
         if self.hold.is_none()

@@ -27,7 +27,7 @@ use crate::hook::output::Signature;
 use crate::hook::plan::state::StatePlan;
 use crate::hook::record::origin::find_hold;
 use crate::hook::record::owned::Removals;
-use crate::hook::record::release::Release;
+use crate::hook::record::release::Basis;
 use crate::hook::record::state_file::RenderRecord;
 use crate::hook::status::Hold;
 
@@ -72,8 +72,8 @@ pub(crate) struct Prepared {
     pub(crate) sources: SourceCheck,
     /// The rendering inputs, with which a balancer renders these files again when its backends change.
     pub(crate) inputs: Option<Arc<BalancerInputs>>,
-    /// What the files were rendered from. Set only for a hook with an implied guard.
-    pub(crate) release: Option<Arc<Release>>,
+    /// What the files were rendered from. Set only for a hook that rolls back or takes turns.
+    pub(crate) basis: Option<Arc<Basis>>,
     /// The secrets that are masked in the output of the hook's commands.
     pub(crate) secrets: Arc<Secrets>,
 }
@@ -168,13 +168,15 @@ impl Prepared {
             (Err(error), None) => digest([error.to_string().as_bytes()]),
         };
 
-        let mut release = None;
-        if plan.separates_expiring_keys() {
-            release = Some(Arc::new(Release::capture(plan, tree)));
+        let mut basis = None;
+        if plan.keeps_releases() {
+            basis = Some(Arc::new(Basis::capture(plan, tree)));
         }
-        let state = match &release {
+        let state = match &basis {
             _ if plan.at_once.is_none() => String::new(),
-            Some(release) if plan.refreshes() => release.digests.permanent.clone(),
+            Some(basis) if plan.refreshes() || basis.digests.expiring.is_empty() => {
+                basis.digests.permanent.clone()
+            }
             Some(_) | None => plan.to_state(tree),
         };
 
@@ -196,7 +198,7 @@ impl Prepared {
             signature,
             sources: SourceCheck::default(),
             inputs,
-            release,
+            basis,
             secrets: Arc::new(collect_secrets(plan, tree)),
         }
     }

@@ -66,7 +66,7 @@ impl HookTask {
 
             // A hook also exits once its `prepare` has created a missing owner.
             let lacked_owner = matches!(&self.plan, HookPlan::State(plan) if plan.lacks_owner);
-            // And it exits when it loses or regains its implied turns.
+            // And it exits when it loses or regains its turns.
             let has_other_turns = self.lacks_turns() != lacked_turns;
             let may_restart = (self.is_from_key || lacked_owner || has_other_turns)
                 && *self.stage.borrow() == Stage::Running;
@@ -89,7 +89,7 @@ impl HookTask {
     }
 
     fn lacks_turns(&self) -> bool {
-        matches!(&self.plan, HookPlan::State(plan) if plan.implied.find_turn_refusal().is_some())
+        matches!(&self.plan, HookPlan::State(plan) if plan.turn_refusal.find().is_some())
     }
 
     async fn run_once(&self) -> Result<u8, RunError> {

@@ -4,7 +4,6 @@
 //!   whether a change may skip the delay, and `settled` holds back the keys that may not. `sole_key`
 //!   recognizes a hook that has no further write to wait for.
 //! - `executor` carries out the tasks of the hook's state machine, such as asking for a turn.
-//! - `passed` renders the release that last passed with newer expiring keys.
 //! - `revert` repeats `prepare` after a reverted change.
 //! - `once` and `preview` support one-off commands such as `etcdctl hook write`.
 //! - `warnings` and `service_names` find probable mistakes in the hook's settings.
@@ -17,11 +16,10 @@
 //! 4. `record` saves the result in the state directory.
 //!
 //! A hook that has `verify`, rolls back or takes turns is called *guarded*. A guarded hook also saves
-//! its progress between steps. Its rollback and its turns are either written or *implied*.
+//! its progress between steps.
 
 mod executor;
 pub(crate) mod once;
-mod passed;
 pub(crate) mod preview;
 mod revert;
 pub(crate) mod run;

@@ -180,28 +180,28 @@ async fn try_write(
         return restore_lost_files(&mut applier).await;
     }
 
-    // Only `etcd-hooks.service` can take turns or roll back. If the hook asks for either and has run
-    // before, apply no changes here, and only restore missing files. An implied guard lets a service
-    // start with the present keys, unless those have failed.
-    let needs_service = plan.has_written_rollout() || plan.has_written_rollback();
-    if needs_service && !is_first_run(&applier) {
+    // Only `etcd-hooks.service` can carry out a site's turn. If the hook has run before, apply no changes
+    // here, and only restore missing files.
+    if plan.requires_turns() && !is_first_run(&applier) {
         return restore_lost_files(&mut applier).await;
     }
+
+    // Let the service start with the present keys, unless those have failed.
     if plan.rolls_back && applier.record.has_failed() {
-        let latest = render(&applier).await.ok();
+        let latest = render(&mut applier).await.ok();
         return write_passed_release(&mut applier, latest).await;
     }
 
-    let prepared = render(&applier).await?;
-    if plan.implied.has_turns {
-        if let Err(halt) = check_halt(&applier).await {
-            return match write_passed_release(&mut applier, Some(prepared)).await {
-                Err(OnceError::Blocked(_)) => Err(halt),
-                written => written,
-            };
-        }
-    } else if plan.has_written_rollout() {
+    let prepared = render(&mut applier).await?;
+    if plan.requires_turns() {
         check_rollout(&applier, &prepared).await?;
+    } else if plan.at_once.is_some()
+        && let Err(halt) = check_halt(&applier).await
+    {
+        return match write_passed_release(&mut applier, Some(prepared)).await {
+            Err(OnceError::Blocked(_)) => Err(halt),
+            written => written,
+        };
     }
     install(&mut applier, prepared).await
 }
@@ -228,7 +228,7 @@ async fn write_passed_release(
         Some(Progress::Changing(_) | Progress::Failed { .. })
     );
     let is_left_to_service = is_unfinished && has_usable_files(plan);
-    let can_refresh = plan.refreshes() && record.inputs.is_some() && !is_left_to_service;
+    let can_refresh = plan.refreshes() && record.ledger.passed.is_some() && !is_left_to_service;
 
     if let (Some(latest), true) = (latest, can_refresh)
         && Box::pin(refresh(applier, &latest)).await.is_ok()
@@ -240,7 +240,7 @@ async fn write_passed_release(
 
 async fn refresh(applier: &mut Applier, latest: &Prepared) -> Result<(), OnceError> {
     let plan = applier.to_passed_plan();
-    let refreshed = applier.render_passed_release(&plan, latest).await?;
+    let refreshed = applier.render_passed_release(latest).await?;
 
     let present_plan = std::mem::replace(&mut applier.plan, plan);
     let installed = install(applier, refreshed).await;
@@ -249,7 +249,7 @@ async fn refresh(applier: &mut Applier, latest: &Prepared) -> Result<(), OnceErr
 
     // Make the hook service run the command in a refresh, because it may get no turn.
     if applier.record.is_command_pending {
-        applier.record.unsettle_expiring_keys();
+        applier.record.ledger.has_untried_facts = true;
         applier.save().await?;
     }
     Ok(())
@@ -259,13 +259,15 @@ async fn refresh(applier: &mut Applier, latest: &Prepared) -> Result<(), OnceErr
 /// reboot.
 async fn restore_lost_files(applier: &mut Applier) -> Result<(), OnceError> {
     let needs_service = OnceError::blocked(
-        "only etcd-hooks.service changes the files of a hook with `rollout` or `on-failure: rollback`, and it is not running",
+        "only etcd-hooks.service can change the hook's files now, and it is not running",
     );
     if applier.record.has_never_passed() || has_usable_files(&applier.plan) {
         return Err(needs_service);
     }
 
     if applier.plan.rolls_back && applier.lacks_good_files().await {
+        let latest = render(applier).await.ok();
+        Box::pin(applier.renew_good_files(latest.as_ref())).await?;
         applier.record.is_command_pending = true;
         applier.save().await?;
         return Ok(applier.restore().await?);
@@ -288,8 +290,8 @@ async fn restore_lost_files(applier: &mut Applier) -> Result<(), OnceError> {
 }
 
 /// Reads the current keys from the cluster, and renders the hook's templates.
-async fn render(applier: &Applier) -> Result<Prepared, OnceError> {
-    let Applier { plan, client, .. } = applier;
+async fn render(applier: &mut Applier) -> Result<Prepared, OnceError> {
+    let Applier { plan, client, .. } = &*applier;
     let subjects = plan.watched_subjects();
 
     let mut warnings = Warnings::default();
@@ -332,6 +334,7 @@ async fn render(applier: &Applier) -> Result<Prepared, OnceError> {
         return Err(OnceError::Blocked(hold.describe()));
     }
     prepared.warnings.extend(warnings.all().iter().cloned());
+    Box::pin(applier.follow_facts(&prepared)).await;
     Ok(prepared)
 }
 
@@ -362,7 +365,7 @@ async fn check_rollout(applier: &Applier, prepared: &Prepared) -> Result<(), Onc
     }
 }
 
-/// Fails if the rollout of a hook with implied turns is known to be halted or paused.
+/// Fails if the rollout is known to be halted or paused.
 async fn check_halt(applier: &Applier) -> Result<(), OnceError> {
     let group = to_group(&applier.plan.name, &applier.plan.subject);
     // Ignore an error, because the host may be unable to take turns at all.

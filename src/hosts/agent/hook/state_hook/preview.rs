@@ -115,7 +115,10 @@ impl<'a> Previewer<'a> {
             }
         };
 
-        if plan.has_written_rollout() && !plan.follows_services() && tree.has_transient_keys() {
+        if plan.hook.takes_turns_for_expiring_keys()
+            && !plan.follows_services()
+            && tree.has_transient_keys()
+        {
             warn(&BALANCER_WARNING.to_owned());
         }
 

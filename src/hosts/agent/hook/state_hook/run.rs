@@ -129,7 +129,7 @@ pub(in crate::hook) async fn run(
             ));
         }
         status.progress = Some(to_progress(&plan));
-        status.lacks_turns = plan.implied.find_turn_refusal();
+        status.lacks_turns = plan.turn_refusal.find();
     });
 
     let gate = lock_gate(&plan).await?;

@@ -4,9 +4,11 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 
+use oxetcd_rollout::host::release::KnownFacts;
 use oxetcd_template::watched::tree::Tree;
 
 use crate::hook::keys::feed::FeedState;
+use crate::hook::record::facts;
 
 /// The keys of the last rendering that took all of them.
 #[derive(Default)]
@@ -14,17 +16,19 @@ pub(super) struct SettledKeys(RefCell<Option<Settled>>);
 
 struct Settled {
     tree: Arc<Tree>,
-    /// The keys of the last rendering, which may have newer expiring keys than `tree`.
-    rendered: Arc<Tree>,
+    /// The facts of the last rendering, which may be newer than those in `tree`.
+    known: KnownFacts,
     /// The feed's count of permanent changes that `tree` includes at least.
     permanent_version: u64,
 }
 
 impl SettledKeys {
     pub(super) fn keep(&self, tree: &Arc<Tree>, permanent_version: u64) {
+        let mut known = KnownFacts::default();
+        facts::follow(&mut known, tree);
         self.0.replace(Some(Settled {
             tree: Arc::clone(tree),
-            rendered: Arc::clone(tree),
+            known,
             permanent_version,
         }));
     }
@@ -34,7 +38,7 @@ impl SettledKeys {
         let mut settled = self.0.borrow_mut();
         let Settled {
             tree,
-            rendered,
+            known,
             permanent_version,
         } = settled.as_mut()?;
 
@@ -45,10 +49,11 @@ impl SettledKeys {
             return None;
         }
 
+        facts::follow(known, latest);
+        let mut mixed = latest.with_keys(tree, &known.newest()?.0);
+
         // Keep the index, because the hook must not report the pending writes as applied.
-        let mut mixed = latest.with_permanent_keys_of(tree, &[&**rendered]);
         mixed.index = tree.index;
-        *rendered = Arc::new(mixed);
-        Some(Arc::clone(rendered))
+        Some(Arc::new(mixed))
     }
 }

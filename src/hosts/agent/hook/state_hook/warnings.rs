@@ -10,12 +10,12 @@ impl StatePlan {
     /// Returns the warnings for `hook check`, and for the log when the hook starts.
     pub fn warnings(&self) -> Vec<String> {
         let useless = self.hook.turn.list_warnings(
-            self.has_written_rollout(),
+            self.hook.takes_turns_for_expiring_keys(),
             self.verify.is_some() || self.at_once.is_some(),
         );
         let mut warnings: Vec<String> = useless.into_iter().map(String::from).collect();
 
-        if self.has_written_rollout() && self.follows_services() {
+        if self.hook.takes_turns_for_expiring_keys() && self.follows_services() {
             warnings.push(BALANCER_WARNING.to_owned());
         }
         if let Some(Err(missing)) = self.hook_check().map(|check| check.check())

@@ -3,13 +3,14 @@
 //! An expiring key states a present fact, such as who the primary is. Hooks therefore treat its
 //! changes differently from a release, which changes permanent keys.
 
-use std::sync::OnceLock;
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 
 use oxetcd_client::Event;
 
-use super::{Tree, clean, is_removal, is_within};
+use super::{Tree, TreeNode, clean, is_removal, is_within};
 use crate::watched::v3::Warnings;
 
 impl Tree {
@@ -40,12 +41,42 @@ impl Tree {
         }
     }
 
-    /// Returns the digest of the expiring keys and their values, or an empty text if there are none.
-    pub fn digest_expiring(&self) -> String {
-        if self.list_expiring_keys().is_empty() {
-            return String::new();
+    /// Lists the expiring keys with their values. A key that an event has made permanent is listed
+    /// with its last expiring value.
+    pub fn list_facts(&self) -> BTreeMap<Arc<str>, Arc<[u8]>> {
+        let mut facts = BTreeMap::new();
+        for node in self.nodes.values() {
+            if let Some(value) = &node.last_expiring {
+                facts.insert(Arc::clone(&node.key), Arc::clone(value));
+            }
         }
-        self.digest_nodes(|node| node.has_value() && !self.is_permanent(&node.key))
+
+        for key in self.list_expiring_keys() {
+            facts.extend(self.find_fact(key).map(|value| (key.into(), value)));
+        }
+        facts
+    }
+
+    /// Returns the value of `key` if it expires, and otherwise its last expiring value.
+    pub(super) fn find_fact(&self, key: &str) -> Option<Arc<[u8]>> {
+        let node = self.find(key)?;
+        if self.is_permanent(key) {
+            return node.last_expiring.clone();
+        }
+        node.bytes().map(Arc::from)
+    }
+
+    /// Notes the value that [`Self::find_fact`] has returned before an event, if the event has left `key` permanent.
+    pub(super) fn keep_fact(&mut self, key: &str, before: Option<Arc<[u8]>>) {
+        let last_expiring = if self.is_permanent(key) { before } else { None };
+        if let Some(node) = self.find(key)
+            && node.last_expiring != last_expiring
+        {
+            self.store(TreeNode {
+                last_expiring,
+                ..TreeNode::clone(node)
+            });
+        }
     }
 
     /// Returns a copy for computing digests, which lacks the expiring keys but keeps their directories.
@@ -58,42 +89,35 @@ impl Tree {
         tree
     }
 
-    /// Returns a tree with the expiring keys of this one, and the permanent keys of `past`.
-    ///
-    /// A key that has become permanent since `past` still counts as expiring, with its value in force.
-    /// That is its value in the first tree of `in_force` in which it is not permanent.
-    pub fn with_permanent_keys_of(&self, past: &Self, in_force: &[&Self]) -> Self {
+    /// Returns this tree with the permanent keys of `release`, the expiring keys `facts`, and no others.
+    pub fn with_keys(&self, release: &Self, facts: &BTreeMap<Arc<str>, Arc<[u8]>>) -> Self {
+        let mut wanted = BTreeMap::new();
+        for (key, value) in facts {
+            wanted.insert(&**key, (&**value, true));
+        }
+        for key in release.list_permanent_keys() {
+            let value = release.find(key).and_then(|node| node.bytes());
+            wanted.insert(key, (value.unwrap_or_default(), false));
+        }
+
         let warnings = &mut Warnings::default();
         let mut parts = self.parts().to_vec();
-
         for (part, present) in parts.iter_mut().zip(self.parts()) {
-            for key in present.list_permanent_keys() {
-                if past.is_permanent(key) {
-                    continue;
+            for node in present.nodes.values() {
+                if node.has_value() && !wanted.contains_key(&*node.key) {
+                    part.write(node.key.as_bytes(), None, false, warnings);
                 }
-
-                let written = present.find(key).and_then(|node| node.bytes());
-                let earlier = past.find(key).and_then(|node| node.bytes());
-                let held = match in_force.iter().find(|tree| !tree.is_permanent(key)) {
-                    Some(tree) => tree.find(key).and_then(|node| node.bytes()),
-                    None if written == earlier => written,
-                    // The value in `past` may be outdated, such as a former primary.
-                    None => None,
-                };
-
-                let value = held.map(Bytes::copy_from_slice);
-                part.write(key.as_bytes(), value.as_ref(), value.is_some(), warnings);
-                part.digest = OnceLock::new();
             }
 
-            for key in past.list_permanent_keys() {
+            for (&key, &(value, expires)) in &wanted {
                 let found = present.find(key).and_then(|node| node.bytes());
-                let wanted = past.find(key).and_then(|node| node.bytes());
-                let is_expiring = found.is_some() && !present.is_permanent(key);
-                if is_within(key, &present.root) && found != wanted && !is_expiring {
-                    part.assume(key, wanted, warnings);
+                let is_in_place = found == Some(value) && present.is_permanent(key) != expires;
+                if is_within(key, &present.root) && !is_in_place {
+                    let value = Bytes::copy_from_slice(value);
+                    part.write(key.as_bytes(), Some(&value), expires, warnings);
                 }
             }
+            part.digest = OnceLock::new();
         }
         Self::join(parts)
     }
@@ -202,23 +226,26 @@ mod tests {
         let past = to_tree(json!([
             {"key": "/a/port", "value": "80"},
             {"key": "/a/removed", "value": "x"},
+            {"key": "/a/root", "value": "/srv"},
             {"key": "/a/leader", "value": "n1", "ttl": 9},
             {"key": "/a/expired", "value": "x", "ttl": 9},
         ]));
         let present = to_tree(json!([
             {"key": "/a/port", "value": "oops"},
             {"key": "/a/added", "value": "x"},
+            {"key": "/a/root", "value": "/typo", "ttl": 9},
             {"key": "/a/leader", "value": "n2", "ttl": 9},
         ]));
         let expected = to_tree(json!([
             {"key": "/a/port", "value": "80"},
             {"key": "/a/removed", "value": "x"},
+            {"key": "/a/root", "value": "/srv"},
             {"key": "/a/leader", "value": "n2", "ttl": 9},
         ]));
 
-        let merged = present.with_permanent_keys_of(&past, &[]);
+        let merged = present.with_keys(&past, &present.list_facts());
         assert_eq!(merged.digest(), expected.digest());
-        assert_eq!(merged.digest_expiring(), present.digest_expiring());
+        assert_eq!(merged.list_expiring_keys(), ["/a/leader"]);
         assert_eq!(
             merged.without_expiring().to_state(),
             past.without_expiring().to_state()
@@ -226,34 +253,25 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_has_lost_its_ttl_still_expires_in_an_earlier_release() {
-        let to_tree = |node: serde_json::Value| {
-            let root = json!({"key": "/a", "dir": true, "nodes": [node]});
-            Tree::new("/a", 1, Some(serde_json::from_value(root).expect("a node")))
-        };
-        let past = to_tree(json!({"key": "/a/ban", "value": "x", "ttl": 9}));
+    fn a_key_that_is_made_permanent_keeps_its_last_expiring_value_until_it_is_removed() {
+        let mut tree = Tree::empty("/a", Api::V2, 0);
+        for (action, node, expected) in [
+            ("set", json!({"value": "n0"}), None),
+            ("set", json!({"value": "n1", "ttl": 9}), Some("n1")),
+            ("set", json!({"value": "n2", "ttl": 9}), Some("n2")),
+            ("set", json!({"value": "n3"}), Some("n2")),
+            ("set", json!({"value": "n4"}), Some("n2")),
+            ("delete", json!({}), None),
+            ("set", json!({"value": "n5"}), None),
+        ] {
+            let mut event: Event =
+                serde_json::from_value(json!({"action": action, "node": node})).expect("an event");
+            event.node.key = String::from("/a/leader");
+            tree.apply(&event);
 
-        let merged =
-            to_tree(json!({"key": "/a/ban", "value": "x"})).with_permanent_keys_of(&past, &[]);
-        assert_eq!(merged.list_expiring_keys(), ["/a/ban"]);
-
-        // Another value is a release, and must wait.
-        let present = to_tree(json!({"key": "/a/ban", "value": "z"}));
-        let merged = present.with_permanent_keys_of(&past, &[]);
-        assert!(merged.find("/a/ban").is_none());
-
-        // Meanwhile the value in force stays, even after a failed trial of the release.
-        let refreshed = to_tree(json!({"key": "/a/ban", "value": "y", "ttl": 9}));
-        for in_force in [[&refreshed, &past], [&present, &refreshed]] {
-            let merged = present.with_permanent_keys_of(&past, &in_force);
-            assert_eq!(merged.digest(), refreshed.digest());
-            assert_eq!(merged.list_expiring_keys(), ["/a/ban"]);
+            let fact = tree.list_facts().remove("/a/leader");
+            assert_eq!(fact.as_deref(), expected.map(str::as_bytes), "{node}");
         }
-
-        // A key that has expired does not come back.
-        let expired = Tree::empty("/a", Api::V2, 1);
-        let merged = present.with_permanent_keys_of(&past, &[&expired, &past]);
-        assert!(merged.find("/a/ban").is_none());
     }
 
     #[test]

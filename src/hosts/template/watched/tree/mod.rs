@@ -87,6 +87,8 @@ pub struct TreeNode {
     /// Whether the node has a TTL or a lease, and so can expire. Assumed to be true for a key that
     /// the hook no longer has permission to read.
     is_transient: bool,
+    /// The value that the key had before an event made it permanent.
+    last_expiring: Option<Arc<[u8]>>,
     is_relative: bool,
     /// The Base64 encoding of the value, cached when a template first needs it.
     pub(crate) encoded: OnceLock<Arc<str>>,
@@ -198,7 +200,9 @@ impl Tree {
                     self.insert(&key[..end], None, false);
                 }
             }
+            let fact = self.find_fact(&key);
             self.insert(&key, value_of(&event.node), event.node.ttl.is_some());
+            self.keep_fact(&key, fact);
         } else if is_within(&self.root, &key) {
             self.nodes.clear();
         } else {
@@ -363,7 +367,10 @@ impl Tree {
                     let is_permanent = value.is_some() && kv.lease == 0;
                     let written = value.map(|value| &value[..]);
                     self.count_change(&key, written, was_permanent || is_permanent);
+
+                    let fact = self.find_fact(&key);
                     self.write(&kv.key, value, kv.lease != 0, warnings);
+                    self.keep_fact(&key, fact);
                 }
                 self.index = to_index(kv.mod_revision);
                 self.digest = OnceLock::new();

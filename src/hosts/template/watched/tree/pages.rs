@@ -184,6 +184,7 @@ fn decode(api: Api, mut page: &[u8]) -> Vec<(usize, Arc<TreeNode>)> {
         let value = take_field(&mut page);
 
         let mut node = TreeNode {
+            last_expiring: None,
             key: key.into(),
             value: None,
             binary: None,

@@ -117,7 +117,6 @@ impl Host {
                 ..Definition::default()
             },
             guards_first_run: is_guarded,
-            has_implied_rollback: is_guarded,
             ..Settings::default()
         };
 

@@ -204,8 +204,8 @@ impl Activation {
         };
 
         let latest = renderings.borrow();
-        let release = latest.as_ref().and_then(|latest| latest.release.as_ref());
-        self.has_newer_files && release.is_some_and(|release| release.digests.expiring != *own)
+        let basis = latest.as_ref().and_then(|latest| latest.basis.as_ref());
+        self.has_newer_files && basis.is_some_and(|basis| basis.digests.expiring != *own)
     }
 
     fn look_for_newer_files(&mut self, plan: &StatePlan, record: &RenderRecord) {

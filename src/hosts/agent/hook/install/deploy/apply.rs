@@ -17,6 +17,7 @@ use oxetcd_hookfile::wanted::{Content, Rendered};
 use super::deferred::{DeferredWork, open_replaced};
 use super::error::{ApplyError, in_thread};
 use super::good_files::GoodFiles;
+use super::release::KnownKeys;
 use super::runner::CommandRunner;
 use super::stage::{StagedPaths, overlaps_disk_work, prepare_commit, stage};
 use crate::announce::withhold::ServiceLease;
@@ -32,7 +33,7 @@ use crate::hook::record::backup;
 use crate::hook::record::good::FileSet;
 use crate::hook::record::lock_file::Lock;
 use crate::hook::record::owned::OwnedPaths;
-use crate::hook::record::release::{Release, ReleaseSummary};
+use crate::hook::record::release::Basis;
 use crate::hook::record::state_file::{RecordFile, RenderRecord};
 use crate::hook::record::unchecked::{UncheckedFiles, install_all};
 use crate::hook::render::balancer_inputs::BalancerInputs;
@@ -52,12 +53,7 @@ pub(crate) struct Applier {
     pub(crate) print: PrintLine,
     pub(crate) runner: CommandRunner,
     pub(crate) good: GoodFiles,
-    /// The release of the last good files, if it is in memory.
-    pub(crate) release: Option<Arc<Release>>,
-    /// The summary of the release that this process has last saved.
-    pub(crate) saved_release: Option<ReleaseSummary>,
-    /// The inputs of the files that this process has last put in place, whether or not they have passed.
-    pub(crate) installed: Option<Arc<Release>>,
+    pub(crate) keys: KnownKeys,
     pub(crate) lease: ServiceLease,
     /// The failing hook that has postponed the trial, because it did not confirm a withdrawal.
     pub(crate) postponed_by: Option<FollowerName>,
@@ -91,7 +87,7 @@ pub(crate) struct StagedChange {
     /// Hand-written announcers are no part of the service.
     alters_service: bool,
     pub(crate) inputs: Option<Arc<BalancerInputs>>,
-    pub(crate) release: Option<Arc<Release>>,
+    pub(crate) basis: Option<Arc<Basis>>,
     /// Whether the hook's command runs even if no file or key has changed.
     pub(crate) is_forced: bool,
     /// Whether the command runs for files and settings that have passed before, as in a restart.
@@ -196,6 +192,7 @@ impl Applier {
                 stage: stage.clone(),
                 tcp: TcpCheck::default(),
             },
+            keys: KnownKeys::load(&plan, &record),
             plan,
             client,
             file: Arc::new(file),
@@ -205,9 +202,6 @@ impl Applier {
             stage,
             print,
             good: GoodFiles::default(),
-            release: None,
-            saved_release: None,
-            installed: None,
             lease: ServiceLease::default(),
             postponed_by: None,
             balancer: None,
@@ -229,7 +223,7 @@ impl Applier {
             is_partial,
             removals,
             inputs,
-            release,
+            basis,
             ..
         } = prepared;
 
@@ -278,7 +272,7 @@ impl Applier {
             lines: lines.collect(),
             alters_service: has_key_changes || self.alters_service(&changed, &new),
             inputs,
-            release,
+            basis,
             obsolete_units: self.list_obsolete_units(&pruned, &restored, &changed),
             index,
             tree,
@@ -359,7 +353,6 @@ impl Applier {
         // were never committed, so the record must not show an unfinished change to roll back.
         let new = new.inspect_err(|_| self.record = before)?;
         self.note_installed(Installed::Unusable);
-        self.installed.clone_from(&change.release);
         if let Some(started) = &self.record.site.announcer
             && change.obsolete_units.contains(&started.name)
         {
@@ -405,17 +398,17 @@ impl Applier {
         let index = change.index;
         let backing_up =
             in_thread(move || prepare_commit(&plan, &new, index, is_installed).map(|()| new));
-        let writing = async {
-            let (new, synced) = tokio::join!(backing_up, in_thread(move || sync_each(unsynced)));
-            synced.and(new)
-        };
 
         let before = self.record.clone();
         self.record.forget_replaced(&change.digests);
         self.record.is_command_pending |= change.needs_command();
-        if self.has_other_expiring_keys(change) {
-            self.record.unsettle_expiring_keys();
-        }
+        let keys = self.note_newest_facts();
+
+        let writing = async {
+            let syncing = in_thread(move || sync_each(unsynced));
+            let (new, synced, ()) = tokio::join!(backing_up, syncing, keys.save(self));
+            synced.and(new)
+        };
         if !change.is_forced && change.lines.is_empty() {
             return writing.await;
         }
@@ -464,8 +457,8 @@ impl Applier {
             self.warn_on_error(saving.await);
         }
 
-        if let Some(release) = change.release.take() {
-            self.keep_release(release).await;
+        if let Some(basis) = change.basis.take() {
+            self.keep_release(&basis).await;
         }
 
         let cluster = self
@@ -507,7 +500,12 @@ impl Applier {
 
     /// Returns whether `change` is rendered from other expiring keys than the last good files.
     pub(super) fn has_other_expiring_keys(&self, change: &StagedChange) -> bool {
-        let inputs = self.record.inputs.as_ref().zip(change.release.as_ref());
+        let inputs = self
+            .record
+            .ledger
+            .passed
+            .as_ref()
+            .zip(change.basis.as_ref());
         inputs.is_some_and(|(passed, new)| passed.expiring != new.digests.expiring)
     }
 

@@ -16,6 +16,8 @@ pub(crate) struct GoodFiles {
     /// The files that last succeeded on all hosts. Set once a rollback chooses to restore them. If
     /// `None`, the rollback restores the files that last succeeded on this host.
     pub(crate) proven: Option<FileSet>,
+    /// The digest of the facts in `proven`, if those files were rendered again.
+    pub(crate) rendered_with: Option<String>,
     /// Open handles to the replaced files, which keep their disk space allocated. A rollback closes
     /// the handles first, so that it has room even on a full disk.
     pub(crate) replaced: Vec<File>,

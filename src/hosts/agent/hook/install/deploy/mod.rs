@@ -3,7 +3,7 @@
 //! - `trial` compares files, and restores those that `good_files` keeps.
 //! - `stage` prepares the changes to the paths.
 //! - `apply` replaces the files.
-//! - `release` keeps the keys of the last good files.
+//! - `release` keeps the release that last passed and the facts, and `passed` renders them together.
 //! - `runner` runs commands, and `error` has the reasons for a failure.
 //! - `file_checks` runs the `check` commands on the new files.
 //! - `activate` runs the hook's command and `verify`.
@@ -28,6 +28,7 @@ mod failure;
 pub(crate) mod file_checks;
 mod good_files;
 pub(crate) mod observer;
+mod passed;
 pub(crate) mod process;
 mod release;
 pub(crate) mod runner;

@@ -1,57 +1,193 @@
-//! Keeps the release of the last good files, and decides when to save it.
-//!
-//! Each save is synced and has all keys, so it precedes a command only if a restart could not do without it.
+//! Keeps the release of the last good files and the newest facts, and decides when to save them.
 
 use std::sync::Arc;
 
-use super::Applier;
+use oxetcd_rollout::host::release::{Facts, InputDigests, KnownFacts, TurnScope};
+
+use super::{Applier, ApplyError, in_thread};
+use crate::hook::keys::rewind::read_past;
 use crate::hook::output::WriteError;
-use crate::hook::record::release::Release;
+use crate::hook::plan::state::StatePlan;
+use crate::hook::record::facts;
+use crate::hook::record::release::{Basis, Release};
+use crate::hook::record::state_file::RenderRecord;
+use crate::hook::render::prepare::Prepared;
 
-impl Applier {
-    /// Records and saves the release of files that have passed.
-    pub(super) async fn keep_release(&mut self, release: Arc<Release>) {
-        self.adopt_release(Arc::clone(&release));
-        if self.saved_release != Some(release.summarize()) {
-            self.save_release(release).await;
+/// The keys from which a host can render its files again.
+pub(crate) struct KnownKeys {
+    /// The release of the last good files, if it is in memory.
+    pub(super) passed: Option<Arc<Release>>,
+    /// The digests of the release that this process has last saved or read.
+    saved: Option<InputDigests>,
+    pub(super) facts: KnownFacts,
+}
+
+/// The keys that must be saved before the files are replaced.
+#[derive(Default)]
+pub(super) struct UnsavedKeys {
+    release: Option<Arc<Release>>,
+    facts: Option<Facts>,
+}
+
+impl KnownKeys {
+    pub(super) fn load(plan: &StatePlan, record: &RenderRecord) -> Self {
+        Self {
+            passed: None,
+            saved: None,
+            facts: facts::load(plan, record),
         }
     }
 
-    /// Records `release` as that of the last good files, without saving it.
-    pub(crate) fn adopt_release(&mut self, release: Arc<Release>) {
-        self.record.inputs = Some(release.digests.clone());
-        self.record.templates.clone_from(&release.templates);
-        self.release = Some(release);
+    pub(crate) fn newest_facts(&self) -> Option<&Facts> {
+        self.facts.newest()
     }
 
-    /// Saves the release of files that have not passed yet, unless only its expiring keys are new.
-    ///
-    /// The cluster no longer has the value of a held key. If the key expires again, the saved value
-    /// must go before the service gets the new one, or a restart could bring a former primary back.
-    pub(crate) async fn save_pending_release(&mut self, release: &Arc<Release>) {
-        let is_saved = self.saved_release.as_ref().is_some_and(|saved| {
-            saved.digests.has_release_of(&release.digests) && saved.held == release.held
-        });
-        if !is_saved {
-            self.save_release(Arc::clone(release)).await;
+    fn has_facts(&self) -> bool {
+        self.facts.newest().is_some_and(|facts| !facts.0.is_empty())
+    }
+
+    /// Returns the digest of the newest facts beside the passed release, if any facts are known.
+    pub(crate) fn digest_facts(&self) -> Option<String> {
+        let facts = self.facts.newest()?;
+        Some(facts.beside(|key| self.has_passed_key(key)).to_digest())
+    }
+
+    /// Returns the digest of the expiring keys that have replaced permanent keys of the passed release.
+    pub(crate) fn digest_replacements(&self) -> Option<String> {
+        let facts = self.facts.newest()?;
+        Some(facts.replacing(|key| self.has_passed_key(key)).to_digest())
+    }
+
+    fn has_passed_key(&self, key: &str) -> bool {
+        self.passed
+            .as_ref()
+            .is_some_and(|passed| passed.has_key(key))
+    }
+
+    /// Returns the passed release if it has yet to be saved, and counts it as saved.
+    fn take_unsaved_release(&mut self, plan: &StatePlan) -> Option<Arc<Release>> {
+        let release = self.passed.clone()?;
+        let is_saved = self.saved.as_ref() == Some(&release.digests);
+        if is_saved || !self.has_facts() && !Release::is_any_saved(plan) {
+            return None;
         }
-    }
 
-    /// Saves `release` if the hook has ever had expiring keys.
-    async fn save_release(&mut self, release: Arc<Release>) {
-        let has_expiring_keys = !release.digests.expiring.is_empty() || !release.held.is_empty();
-        if !has_expiring_keys && !self.plan.release_path().exists() {
+        self.saved = Some(release.digests.clone());
+        Some(release)
+    }
+}
+
+impl UnsavedKeys {
+    /// Saves the keys. A failure only costs a later rollback its independence of the cluster, so it is logged.
+    pub(super) async fn save(self, applier: &Applier) {
+        if self.release.is_none() && self.facts.is_none() {
             return;
         }
 
-        let summary = release.summarize();
-        let saving = self.on_disk(move |plan, _| {
-            release
-                .save(plan)
-                .map_err(|error| WriteError::new(&plan.release_path(), error))
+        let plan = Arc::clone(&applier.plan);
+        let saving = in_thread(move || {
+            let release = self.release.map_or(Ok(()), |release| release.save(&plan));
+            let facts = self
+                .facts
+                .map_or(Ok(()), |facts| facts::save(&plan, &facts));
+            let saved = release.and(facts);
+            saved.map_err(|error| WriteError::new(&plan.state.with_file_name(""), error))
         });
-        let result = saving.await;
-        self.saved_release = result.is_ok().then_some(summary);
-        self.warn_on_error(result);
+        applier.warn_on_error(saving.await);
+    }
+}
+
+impl Applier {
+    /// Takes in the facts of the latest rendering. Call this with the renderings in their order.
+    pub(crate) async fn follow_facts(&mut self, latest: &Prepared) {
+        let Some(basis) = &latest.basis else {
+            return;
+        };
+        facts::follow(&mut self.keys.facts, &basis.tree);
+
+        let passed = self.record.ledger.passed.as_ref();
+        if passed.is_some_and(|passed| passed.has_release_of(&basis.digests)) {
+            self.keys.passed = Some(Arc::clone(&basis.release));
+        } else if self.keys.has_facts() {
+            // Only that release tells which expiring keys replace permanent ones. A refresh reports an error.
+            let _ = Box::pin(self.find_passed_release()).await;
+        }
+    }
+
+    /// Finds the release that last passed in memory, in the state directory or in the cluster's history.
+    pub(super) async fn find_passed_release(&mut self) -> Result<Arc<Release>, ApplyError> {
+        let Self { record, keys, .. } = self;
+        if let (None, Some(digests)) = (&keys.passed, &record.ledger.passed) {
+            keys.passed = Release::load(&self.plan, digests, &record.templates).map(Arc::new);
+            keys.saved = keys.passed.as_ref().map(|release| release.digests.clone());
+        }
+        if self.keys.passed.is_none() {
+            self.keys.passed = self.read_passed_release().await.map(Arc::new);
+        }
+
+        self.keys.passed.clone().ok_or_else(|| {
+            ApplyError::Held(String::from(
+                "the keys that last passed here can no longer be read; correct or undo the newer change",
+            ))
+        })
+    }
+
+    async fn read_passed_release(&self) -> Option<Release> {
+        let digests = self.record.ledger.passed.as_ref()?;
+        let wanted = digests.to_view(self.record.index);
+        let subjects = self.to_passed_plan().watched_subjects();
+        let reading = read_past(&self.client, &subjects, &wanted, TurnScope::Releases);
+
+        Some(Release {
+            digests: InputDigests {
+                expiring: String::new(),
+                ..digests.clone()
+            },
+            keys: Box::pin(reading).await?.without_expiring(),
+            templates: self.record.templates.clone(),
+            host: self.plan.host.facts(),
+        })
+    }
+
+    /// Records that files with the newest facts are about to be installed. The caller must save the
+    /// result and the state file first.
+    pub(super) fn note_newest_facts(&mut self) -> UnsavedKeys {
+        let (Some(facts), Some(beside)) = (self.keys.facts.newest(), self.keys.digest_facts())
+        else {
+            return UnsavedKeys::default();
+        };
+
+        let digest = facts.to_digest();
+        let facts = (digest != self.record.facts).then(|| facts.clone());
+        self.record.facts = digest;
+        self.record.ledger.note_install(&beside);
+        self.keys.facts.note_install();
+
+        UnsavedKeys {
+            release: self.keys.take_unsaved_release(&self.plan),
+            facts,
+        }
+    }
+
+    /// Records and saves the release of files that have passed.
+    pub(super) async fn keep_release(&mut self, basis: &Basis) {
+        self.record.ledger.note_pass(basis.digests.clone());
+        self.adopt_release(&basis.release);
+
+        let is_settled = |key: &str| basis.release.has_key(key) || basis.tree.watched(key).is_err();
+        self.keys.facts.note_pass(is_settled);
+
+        let unsaved = UnsavedKeys {
+            release: self.keys.take_unsaved_release(&self.plan),
+            facts: None,
+        };
+        unsaved.save(self).await;
+    }
+
+    /// Records `release` as that of the last good files.
+    pub(crate) fn adopt_release(&mut self, release: &Arc<Release>) {
+        self.record.ledger.adopt_release(&release.digests);
+        self.record.templates.clone_from(&release.templates);
+        self.keys.passed = Some(Arc::clone(release));
     }
 }

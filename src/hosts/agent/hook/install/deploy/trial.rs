@@ -1,6 +1,5 @@
 //! The file operations of a trial: compares the rendered files, and keeps and restores the last good files.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use oxetcd_fleet::rollout::UntriedSteps;
@@ -252,7 +251,7 @@ impl Applier {
     }
 
     /// Returns the files that a rollback restores.
-    async fn load_good_files(&self) -> Result<FileSet, ApplyError> {
+    pub(super) async fn load_good_files(&self) -> Result<FileSet, ApplyError> {
         if let Some(files) = self.good.find_in_memory() {
             return Ok(files);
         }
@@ -264,6 +263,7 @@ impl Applier {
     /// and were kept, and otherwise those that last succeeded on this host.
     pub(crate) async fn choose_rollback_files(&mut self, prefers_proven: bool) {
         self.good.proven = None;
+        self.good.rendered_with = None;
         if !prefers_proven {
             return;
         }
@@ -276,22 +276,6 @@ impl Applier {
         if self.good.proven.is_some() {
             self.log("returning to the files that last succeeded on the whole rollout");
         }
-    }
-
-    /// Makes the next rollback restore the last good files with the contents of `files`.
-    pub(crate) async fn replace_rollback_contents(
-        &mut self,
-        files: &[Rendered],
-    ) -> Result<(), ApplyError> {
-        self.good.proven = None;
-        let mut good = self.load_good_files().await?;
-        good.keep_proven(None, &BTreeMap::new());
-        good.forget_outdated_copies(&self.plan, files);
-        for file in files {
-            good.set_content(file);
-        }
-        self.good.proven = Some(good);
-        Ok(())
     }
 
     /// Returns whether any output file is missing or differs from its last good version.
@@ -402,6 +386,9 @@ impl Applier {
             // Ignore an error, because `Executor::run` retries the save.
             let _ = self.good.save(&self.plan).await;
         }
+        let rendered_with = self.good.rendered_with.take();
+        self.record.ledger.note_rollback(rendered_with);
+
         let units = self.plan.hook.site_units();
         self.record.site.forget_other_switches(units);
         self.record.end_command();

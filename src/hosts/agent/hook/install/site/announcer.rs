@@ -43,11 +43,12 @@ impl StatePlan {
 
     /// Returns the names of the services that a turn may take down. `None` means all services.
     pub(crate) fn list_affected_services(&self) -> Option<Vec<String>> {
-        if self.implied.has_turns && self.hook.turn.services.is_none() {
-            return Some(list_named_units(&self.hook));
-        }
+        let Some(mut names) = self.hook.turn.services.clone() else {
+            // A command that names no unit may take anything down.
+            let units = list_named_units(&self.hook);
+            return (!units.is_empty()).then_some(units);
+        };
 
-        let mut names = self.hook.turn.services.clone()?;
         // Name a site's instance too, because it may still be announced for an earlier unit.
         if self.hook.site_unit().is_some() {
             names.extend(self.list_arriving_services());

@@ -35,6 +35,7 @@ use crate::hook::process::command::CommandSpec;
 use crate::hook::process::shutdown::Stage;
 use crate::hook::record::error::StateError;
 use crate::hook::record::owned;
+use crate::hook::record::release;
 use crate::hook::record::state_file::RecordFile;
 use crate::hook::record::unchecked::restore_old_files;
 use crate::hook::render::prepare::{Prepared, SourceCheck};
@@ -88,7 +89,7 @@ impl Retirement {
             signature: Signature::new(),
             sources: SourceCheck::default(),
             inputs: None,
-            release: None,
+            basis: None,
             secrets: Arc::default(),
             removals: Default::default(),
         };
@@ -151,7 +152,7 @@ impl Retirement {
         let mut services = list_services(units);
         match &hook.turn.services {
             Some(named) => services.extend_from_slice(named),
-            None if services.is_empty() && hook.at_once.is_some() => return None,
+            None if services.is_empty() && hook.takes_turns() => return None,
             None => {}
         }
         Some(services)
@@ -246,7 +247,7 @@ impl Retirement {
     /// Deletes the hook's state, so that a later hook of this name starts as a first version.
     pub(in crate::hook) fn forget(&self) -> std::io::Result<()> {
         remove_if_exists(&self.plan.good_path())?;
-        remove_if_exists(&self.plan.release_path())?;
+        release::remove_all(&self.plan)?;
         remove_if_exists(&self.plan.state.with_extension("inputs"))?;
         remove_if_exists(&self.plan.state)
     }

@@ -28,7 +28,6 @@ pub(super) fn start_deployer(applier: &Applier) -> Deployer {
             || plan.must_prepare(record)
             || must_migrate,
         guards_first_run: site.is_none(),
-        has_implied_rollback: plan.implied.has_rollback,
         names_units: !plan.hook.list_loaded_units().is_empty(),
         watches_restarts: plan.hook.restarts_units() && has_systemd(),
     };
@@ -50,9 +49,9 @@ pub(super) fn start_deployer(applier: &Applier) -> Deployer {
 /// command has yet to pass.
 pub(super) fn has_unguarded_change(applier: &Applier, prepared: &Prepared) -> bool {
     let Applier { plan, record, .. } = applier;
-    let was_guarded = record.progress.is_some() || record.inputs.is_some();
+    let was_guarded = record.progress.is_some() || record.ledger.passed.is_some();
     let is_unfinished = record.is_command_pending && !record.has_never_passed();
-    if !plan.implied.has_turns || was_guarded || !is_unfinished {
+    if plan.at_once.is_none() || plan.is_service() || was_guarded || !is_unfinished {
         return false;
     }
 

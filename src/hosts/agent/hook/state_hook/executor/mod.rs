@@ -262,7 +262,7 @@ impl Executor {
                 if Box::pin(self.regain_turns(&latest)).await {
                     return;
                 }
-                self.accept(latest);
+                self.accept(latest).await;
             }
             self.maintain_announcer().await;
             self.observe().await;
@@ -359,7 +359,7 @@ impl Executor {
     /// - If identical files were deferred because the rollout is halted, `latest` is deferred too.
     /// - Otherwise, if the cluster was replaced by one that lacks the hook's keys, `latest` is
     ///   discarded.
-    fn accept(&mut self, latest: Prepared) {
+    async fn accept(&mut self, latest: Prepared) {
         // The rendering has looked up the host's address, which a site's probe needs.
         if self.applier.plan.is_service() {
             self.applier.refresh_context();
@@ -367,10 +367,11 @@ impl Executor {
 
         self.turn.sources.clone_from(&latest.sources);
         self.is_held = latest.hold.is_some();
-        if !self.is_held
-            && let Some(balancer) = &mut self.applier.balancer
-        {
-            balancer.accept_cluster(latest.removals.cluster.as_ref());
+        if !self.is_held {
+            Box::pin(self.applier.follow_facts(&latest)).await;
+            if let Some(balancer) = &mut self.applier.balancer {
+                balancer.accept_cluster(latest.removals.cluster.as_ref());
+            }
         }
 
         let deferred = self.turn.deferred.take();
@@ -400,28 +401,6 @@ impl Executor {
         };
         self.applier.runner.output.learn_secrets(&prepared.secrets);
 
-        // Identify a site's files by their keys, because stored halts and state files have that digest.
-        // `describe_hook` adds the digest of the files themselves.
-        let version = if self.applier.plan.is_service() && prepared.files.is_ok() {
-            prepared.state.clone()
-        } else {
-            self.identify_files(&prepared)
-        };
-        let view = View {
-            index: prepared.index,
-            state: prepared.state.clone(),
-            content: self.applier.plan.digest_try(&version),
-            gap: prepared.gap,
-        };
-
-        if facts::has_unguarded_change(&self.applier, &prepared) {
-            let index = self.applier.record.index;
-            self.deployer.inherit(View {
-                index,
-                ..view.clone()
-            });
-        }
-
         let has_passed =
             self.find_intact().and_then(|passed| passed.digest.as_ref()) == Some(&prepared.digest);
         let mut comparison = if self.applier.plan.is_guarded() {
@@ -434,9 +413,8 @@ impl Executor {
         };
 
         self.turn.only_reloads = false;
-        if comparison.is_current || has_passed {
-            self.failures.passed = Some(view.clone());
-        } else if let Ok(files) = &prepared.files {
+        let is_in_place = comparison.is_current || has_passed;
+        if !is_in_place && let Ok(files) = &prepared.files {
             let Applier { plan, record, .. } = &self.applier;
             self.turn.only_reloads = Box::pin(plan.would_only_reload(record, files)).await;
         }
@@ -448,15 +426,45 @@ impl Executor {
         }
 
         self.describe_hook();
-        comparison.is_current |= has_passed;
-        self.separate_expiring_keys(&prepared, &mut comparison);
+        comparison.is_current = is_in_place;
         if self.drift.detector.has_reboot_loss {
             comparison.update = Update::Change;
         }
-        self.deployer.observe(view, comparison);
+        let decision = self.decide(&prepared, comparison);
+        let view = self.to_view(&prepared, &decision.version);
+
+        if is_in_place {
+            self.failures.passed = Some(view.clone());
+        } else if facts::has_unguarded_change(&self.applier, &prepared) {
+            let index = self.applier.record.index;
+            self.deployer.inherit(View {
+                index,
+                ..view.clone()
+            });
+        }
+        self.deployer.observe_expiring(decision.refresh);
+        self.deployer.observe(view, decision.comparison);
 
         if std::fs::remove_file(self.applier.plan.retry_path()).is_ok() {
             self.deployer.retry();
+        }
+    }
+
+    /// Describes `prepared` for the rollout. `version` identifies its files.
+    fn to_view(&self, prepared: &Prepared, version: &str) -> View {
+        // Identify a site's files by their keys, because stored halts and state files have that digest.
+        // `describe_hook` adds the digest of the files themselves.
+        let plan = &self.applier.plan;
+        let is_identified_by_keys = plan.is_service() && prepared.files.is_ok();
+        View {
+            index: prepared.index,
+            state: prepared.state.clone(),
+            content: plan.digest_try(if is_identified_by_keys {
+                &prepared.state
+            } else {
+                version
+            }),
+            gap: prepared.gap,
         }
     }
 

@@ -271,7 +271,7 @@ impl Executor {
                 applier
                     .choose_rollback_files(trial.terms.prefers_proven)
                     .await;
-                Box::pin(self.refresh_rollback_files()).await?;
+                self.renew_good_files().await?;
             }
             Step::Restore => {
                 // Put the present instances into the last good files, without loading the failed ones.
@@ -548,12 +548,12 @@ impl Executor {
             None
         };
 
-        let release = present.and_then(|prepared| prepared.release.as_ref());
-        let followed = release.filter(|_| self.applier.plan.refreshes());
+        let basis = present.and_then(|prepared| prepared.basis.as_ref());
+        let followed = basis.filter(|_| self.applier.plan.refreshes());
 
         TrialTerms {
             is_overdue: terms.is_overdue,
-            expiring: followed.map(|release| release.digests.expiring.clone()),
+            expiring: followed.map(|basis| basis.digests.expiring.clone()),
             is_rollback: trial.kind.is_return(),
             is_cut_off: terms.lost_contact.is_some(),
             hold: terms.hold,

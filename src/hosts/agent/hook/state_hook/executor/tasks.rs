@@ -48,9 +48,10 @@ impl Executor {
         }
 
         if self.claims.get().is_some()
+            && let Some(present) = &self.prepared
             && let Some(prepared) = self
                 .turn
-                .render_last_good(&self.applier, &self.deployer)
+                .render_last_good(&self.applier, &self.deployer, present)
                 .await
         {
             self.turn.deferred = self.prepared.replace(prepared);
@@ -98,12 +99,15 @@ impl Executor {
 
     /// Writes missing or externally edited output files again, without running the hook's command.
     pub(super) async fn restore_files(&mut self) {
-        let applier = &mut self.applier;
+        let applier = &self.applier;
         if applier.plan.is_service() {
             applier.warn_on_error(applier.on_disk(save_edits).await);
         }
 
-        let result = applier.restore().await;
+        let mut result = self.renew_good_files().await;
+        if result.is_ok() {
+            result = self.applier.restore().await;
+        }
         self.end_repair(result.map(|()| true));
     }
 

@@ -199,7 +199,10 @@ impl Executor {
     }
 
     async fn recreate(&mut self, trial: &mut Trial) {
-        let result = self.run_steps(trial).await;
+        let mut result = self.renew_good_files().await;
+        if result.is_ok() {
+            result = self.run_steps(trial).await;
+        }
         let result = result.and(self.applier.save().await);
         if let Err(error) = &result {
             self.fail(error);

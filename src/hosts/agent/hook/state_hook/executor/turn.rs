@@ -16,6 +16,7 @@ use oxetcd_fleet::rollout::{
 };
 use oxetcd_hookfile::schema::site::SiteSettings;
 use oxetcd_rollout::host::deployer::{Deployer, ServiceProbe, Trial};
+use oxetcd_rollout::host::release::{Facts, TurnScope};
 
 use super::packages::is_any_missing;
 use super::turnless::Exclusion;
@@ -23,10 +24,12 @@ use crate::hook::install::deploy::survival::read_named_units;
 use crate::hook::install::deploy::{Applier, ApplyError, request_or_postpone};
 use crate::hook::install::site::in_place::stays_down;
 use crate::hook::install::units::has_running_unit;
-use crate::hook::keys::rewind::{Expiring, read_past};
+use crate::hook::keys::rewind::read_past;
 use crate::hook::plan::state::StatePlan;
 use crate::hook::record::registration::{REQUEST_TIMEOUT, Registration};
-use crate::hook::render::prepare::{Prepared, SourceCheck, look_up_host, prepare};
+use crate::hook::record::release::Release;
+use crate::hook::render::prepare::{Prepared, SourceCheck};
+use crate::hook::render::release::ReleaseRendering;
 use crate::hook::state_hook::service_names::ServiceNames;
 use crate::hook::status::notify::Notify;
 use crate::services::{announces_any, list_announced, list_reported};
@@ -239,9 +242,6 @@ impl TurnContext {
                             deployer.refused();
                             refusal = Some(error.to_string());
                         }
-                        if error.is_unsupported() && !client.is_at_oxetcd() {
-                            return format!("{error}; remove `rollout`");
-                        }
                         error.to_string()
                     }),
                     Err(_) => Err(String::from(
@@ -277,6 +277,7 @@ impl TurnContext {
         &mut self,
         applier: &Applier,
         deployer: &Deployer,
+        present: &Prepared,
     ) -> Option<Prepared> {
         let Applier { plan, client, .. } = applier;
         let good = deployer.machine().queue_status()?.last_good.as_ref()?;
@@ -286,23 +287,26 @@ impl TurnContext {
             return None;
         }
 
-        let expiring = if plan.refreshes() {
-            Expiring::Present
-        } else {
-            Expiring::Past
-        };
-        let past = read_past(client, &plan.watched_subjects(), good, expiring).await;
+        let past = read_past(client, &plan.watched_subjects(), good, plan.turn_scope()).await;
         let Some(tree) = past.filter(|tree| !plan.is_outdated_in(tree)) else {
             self.lacks_last_good = true;
             return None;
         };
 
-        // Ignore a failed lookup of the host's name and address, because `prepare` reports it when
-        // rendering.
-        let _ = look_up_host(plan, &tree, client).await;
-        let tree = Arc::new(tree);
-        let mut prepared = prepare(Arc::clone(plan), Arc::clone(&tree), Ok(())).await;
-        Box::pin(prepared.consult(plan, &tree, client)).await;
+        // If expiring keys take turns, they belong to the last good version too.
+        let past_facts = Facts(tree.list_facts());
+        let (facts, keys) = match plan.turn_scope() {
+            TurnScope::Releases => (applier.keys.newest_facts()?, &present.basis.as_ref()?.tree),
+            TurnScope::Everything => (&past_facts, &tree),
+        };
+        let rendering = ReleaseRendering {
+            plan,
+            release: Arc::new(Release::capture(plan, &tree)),
+            facts,
+            present: Some(keys),
+            index: good.index,
+        };
+        let prepared = Box::pin(rendering.render(client)).await;
         if prepared.files.is_err() || prepared.hold.is_some() {
             return None;
         }

@@ -1,5 +1,5 @@
-//! Finds out that a host cannot take the turns that its hook only implies. The hook then starts again
-//! without them, and asks anew before each release. A written `rollout` fails instead.
+//! Finds out that a host cannot take turns. Its hook then starts again without them, and asks anew
+//! before each release.
 
 use std::time::Duration;
 
@@ -43,20 +43,20 @@ impl Exclusion {
 }
 
 impl Executor {
-    /// Makes the hook exit and start again without its implied turns, if the last step has ruled them out.
+    /// Makes the hook exit and start again without its turns, if the last step has ruled them out.
     pub(super) async fn forgo_refused_turns(&mut self) {
-        let implied = &self.applier.plan.implied;
-        let (Some(exclusion), Some(prepared), true) = (
+        let plan = &self.applier.plan;
+        let (Some(exclusion), Some(prepared), false) = (
             self.turn.exclusion.take(),
             &self.prepared,
-            implied.has_turns,
+            plan.requires_turns(),
         ) else {
             return;
         };
 
         // Judge by the keys that were read, because an outage or a wrong password must not end the turns.
         let is_at_other_server =
-            (prepared.release.as_ref()).is_some_and(|release| !release.tree.is_oxetcd);
+            (prepared.basis.as_ref()).is_some_and(|basis| !basis.tree.is_oxetcd);
         let has_taken_part = self.deployer.machine().queue_status().is_some();
         let may_see_rollout = matches!(exclusion, Exclusion::NoWorker | Exclusion::Other(_));
         let reason = match exclusion {
@@ -76,23 +76,22 @@ impl Executor {
         };
 
         // A hook that has just started does not know whether it took part before, so look for a halt.
-        let plan = &self.applier.plan;
         let group = to_group(&plan.name, &plan.rollout_subject);
         if may_see_rollout && may_be_held(&self.applier.client, &group).await {
             return;
         }
 
         self.print(&format!("taking no turns: {reason}"));
-        implied.set_turn_refusal(Some(reason));
+        plan.turn_refusal.set(Some(reason));
         self.update(|status| status.refused_turn = None);
         self.code = Some(0);
     }
 
-    /// Makes the hook exit and start again with its implied turns, if `latest` is another release and
+    /// Makes the hook exit and start again with its turns, if `latest` is another release and
     /// the cluster no longer refuses them. Returns whether it does.
     pub(super) async fn regain_turns(&mut self, latest: &Prepared) -> bool {
         let (plan, client) = (&self.applier.plan, &self.applier.client);
-        let lacks_turns = plan.at_once.is_none() && plan.implied.find_turn_refusal().is_some();
+        let lacks_turns = plan.at_once.is_none() && plan.turn_refusal.find().is_some();
         // The first rendering follows the refusal at once, so it needs no inquiry.
         let is_new =
             (self.prepared.as_ref()).is_some_and(|earlier| is_other_release(earlier, latest));
@@ -123,7 +122,7 @@ impl Executor {
         }
 
         self.print("taking turns again");
-        plan.implied.set_turn_refusal(None);
+        plan.turn_refusal.set(None);
         self.code = Some(0);
         true
     }
@@ -139,7 +138,7 @@ async fn may_be_held(client: &Client, group: &Group) -> bool {
 }
 
 fn is_other_release(earlier: &Prepared, latest: &Prepared) -> bool {
-    match (&earlier.release, &latest.release) {
+    match (&earlier.basis, &latest.basis) {
         (Some(earlier), Some(latest)) => !earlier.digests.has_release_of(&latest.digests),
         _ => earlier.digest != latest.digest,
     }

@@ -13,9 +13,6 @@ const RELOAD_TIMEOUT: Duration = Duration::from_secs(7);
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HookEvidence {
-    /// The digest of the `verify` command that last passed.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub verified: Option<String>,
     /// The digest of the hook file and its local templates when they were last applied.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sources: Option<String>,
@@ -43,7 +40,6 @@ pub struct HookEvidence {
 /// The present settings of a hook, in the form in which [`HookEvidence`] records them.
 #[derive(Clone, Debug, Default)]
 pub struct Definition {
-    pub verify: String,
     pub commands: String,
     pub checks: String,
     pub limits: Limits,
@@ -127,7 +123,7 @@ impl HookEvidence {
     }
 
     /// Returns whether an edit has made a time limit shorter than its step took in the last change.
-    pub fn has_doubtful_limit(&self, present: &Definition) -> bool {
+    pub(crate) fn has_doubtful_limit(&self, present: &Definition) -> bool {
         self.durations.is_some() && self.find_limit_test(present) != UntriedSteps::None
     }
 
@@ -174,7 +170,6 @@ mod tests {
 
     fn define(commands: &str, checks: &str, command: u64, verify: u64) -> Definition {
         Definition {
-            verify: String::new(),
             commands: commands.to_owned(),
             checks: checks.to_owned(),
             limits: Limits {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -101,7 +102,20 @@ pub struct Hook {
     /// Whether the host has lost read access to the `source` key. The hook then keeps running, but
     /// does not watch that key for new definitions.
     pub is_detached: bool,
+    pub text: HookText,
 }
+
+/// The text from which a hook was parsed. It has no part in a comparison, because a comment is no edit.
+#[derive(Clone, Debug, Default)]
+pub struct HookText(pub Arc<str>);
+
+impl PartialEq for HookText {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for HookText {}
 
 /// A hook definition stored in the cluster: its key and its YAML text.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -359,14 +373,17 @@ impl fmt::Display for Problem {
 /// setting, and a value of the wrong type or out of range.
 pub fn parse(text: &str) -> Result<Hook, Vec<Problem>> {
     let node = read_mapping(text)?;
-    from_node(&node).map_err(|mut problems| {
+    let mut hook = from_node(&node).map_err(|mut problems| {
         problems.extend(list_misread(text, &node).into_iter().map(|found| Problem {
             line: Some(found.line),
             kind: ProblemKind::Yaml(found.message.to_owned()),
         }));
         problems.sort_by_key(|problem| problem.line);
         problems
-    })
+    })?;
+
+    hook.text = HookText(text.into());
+    Ok(hook)
 }
 
 /// Parses a text that must be one YAML mapping.
@@ -612,6 +629,7 @@ impl Fields<'_> {
             site: None,
             source: None,
             is_detached: false,
+            text: HookText::default(),
         }
     }
 

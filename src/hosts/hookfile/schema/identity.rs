@@ -67,6 +67,7 @@ impl Hook {
             site: _,
             source: _,
             is_detached: _,
+            text: _,
         } = self;
 
         // The identity has only what is written, because the defaults have changed between releases.

@@ -10,7 +10,6 @@
 //! - `repair` restores files without a turn.
 //! - `drift` keeps drift from restarting a service's only healthy instance.
 //! - `first_run` decides whether a new hook has a service to protect.
-//! - `edited_verify` tests an edited `verify` against the running service.
 //! - `cutoff` decides whether a change is to blame for a loss of contact with the cluster.
 //! - `reports` derives what the cluster is told.
 //! - `succession` ends a version of the hook.
@@ -18,7 +17,6 @@
 mod baseline;
 mod cutoff;
 mod drift;
-mod edited_verify;
 mod first_run;
 mod inputs;
 mod order;
@@ -40,8 +38,6 @@ use oxetcd_fleet::rollout::{
 use self::cutoff::Cutoff;
 use self::drift::DriftRepair;
 pub use self::drift::RepairResult;
-use self::edited_verify::EditedVerify;
-pub use self::edited_verify::VerifyResult;
 use self::first_run::FirstRun;
 pub use self::inputs::{Comparison, Fault, FaultKind, HostFacts, ServiceProbe, Settings, Update};
 use self::order::OrderGate;
@@ -75,8 +71,6 @@ pub enum Task {
     AskOrder,
     /// Carry out the steps that [`Deployer::advance`] returns, then call [`Deployer::finish`].
     Run(Box<Trial>),
-    /// Run `verify` once, then call [`Deployer::tested_verify`].
-    TestVerify,
     /// Find out whether the service is running, then call [`Deployer::probed`].
     ProbeService,
     /// Test new connections with the cluster after a pause, then call [`Deployer::surveyed`].
@@ -113,7 +107,6 @@ pub struct Deployer {
     is_file_outdated: bool,
     order: OrderGate,
     first_run: FirstRun,
-    edited_verify: Option<EditedVerify>,
     refresh: Refresh,
     repair: Repair,
     cutoff: Option<Cutoff>,
@@ -130,12 +123,11 @@ impl Deployer {
     pub fn new(
         settings: Settings,
         progress: Progress,
-        mut evidence: HookEvidence,
+        evidence: HookEvidence,
         facts: &HostFacts,
     ) -> Self {
         Self {
             machine: Machine::new(settings.options, progress),
-            edited_verify: EditedVerify::detect(&settings, &mut evidence, facts),
             settings,
             evidence,
             rendering: None,
@@ -233,14 +225,7 @@ impl Deployer {
             return self.begin_refresh();
         }
 
-        // Test an edited `verify` before reporting the host as up to date.
-        if self.is_verify_due(now, &mut wake) {
-            if facts.stop == Some(Stop::Interrupt) {
-                return Task::Exit;
-            }
-            return Task::TestVerify;
-        }
-        if self.machine.is_current() && self.edited_verify.is_none() && !self.is_held {
+        if self.machine.is_current() && !self.is_held {
             self.evidence
                 .note_sources(&self.settings.definition, &self.sources);
         }

@@ -30,10 +30,7 @@ impl Deployer {
             return Status::Failed(cutoff.explain());
         }
 
-        match (self.machine.status(), self.find_verify_failure()) {
-            (Status::UpToDate, Some(reason)) => Status::Failed(reason.clone()),
-            (status, _) => self.refresh.to_status(status),
-        }
+        self.refresh.to_status(self.machine.status())
     }
 
     /// Returns whether the first rollback of a failed change is due or running.
@@ -126,9 +123,7 @@ impl Deployer {
         // A client's hook holds up no other host, and has no queue status.
         self.machine.queue_status()?;
 
-        if self.find_verify_failure().is_some() {
-            Some("its edited verify fails; correct its hook file")
-        } else if self.is_file_outdated && !ends_turn {
+        if self.is_file_outdated && !ends_turn {
             Some("its edited hook file is not in effect; run etcdctl hook check there")
         } else {
             None
@@ -154,18 +149,8 @@ impl Deployer {
     }
 
     fn find_failure(&self) -> Option<HookFailure> {
-        if self.cutoff.is_some() {
+        if self.cutoff.is_some() || self.machine.is_current() {
             return None;
-        }
-        if self.machine.is_current() {
-            let (view, _) = self.rendering.as_ref()?;
-            return Some(HookFailure {
-                first_index: view.index,
-                index: view.index,
-                reason: self.find_verify_failure()?.clone(),
-                is_rolling_back: false,
-                seen: self.machine.seen(),
-            });
         }
 
         // Replace a template's `fail(...)` message with a generic text, because the message may

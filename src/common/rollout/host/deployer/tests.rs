@@ -30,24 +30,20 @@ struct Host {
 }
 
 impl Host {
-    fn start(passed_verify: &str, is_current: bool) -> Self {
+    fn start(is_current: bool) -> Self {
         let settings = Settings {
             options: Options {
                 at_once: Some(1),
                 recursive: true,
             },
             definition: Definition {
-                verify: String::from("present"),
                 has_verify: true,
                 rolls_back: true,
                 ..Definition::default()
             },
             ..Settings::default()
         };
-        let evidence = HookEvidence {
-            verified: Some(passed_verify.to_owned()),
-            ..HookEvidence::default()
-        };
+        let evidence = HookEvidence::default();
 
         let facts = HostFacts::default();
         let mut deployer = Deployer::new(settings, Progress::Settled, evidence, &facts);
@@ -181,7 +177,7 @@ fn edited_checks_run_no_command_unless_a_file_changes_too() {
             has_changes,
             ..Findings::default()
         };
-        let (trial, steps) = Host::start("present", false).run(findings, None);
+        let (trial, steps) = Host::start(false).run(findings, None);
 
         assert_eq!(trial.terms.is_resumed, !has_changes);
         assert_eq!(steps.contains(&Step::CheckInPlace), !has_changes);
@@ -197,7 +193,7 @@ fn a_host_with_its_own_files_holds_for_the_default_time_or_a_shorter_one_of_the_
         (Some(2), true, 2),
         (None, true, 10),
     ] {
-        let mut host = Host::start("present", false);
+        let mut host = Host::start(false);
         host.deployer.settings.canary_healthy_for = canary_seconds.map(Duration::from_secs);
         host.terms = Some(TurnTerms {
             follows_canary,
@@ -222,7 +218,7 @@ fn a_restart_with_new_files_holds_for_a_second_unless_healthy_for_is_set() {
         (TrialKind::Change, true, None, 0, 0),
         (TrialKind::Rollback, false, None, 0, 0),
     ] {
-        let mut host = Host::start("present", false);
+        let mut host = Host::start(false);
         host.deployer.settings.healthy_for = healthy_for;
         let mut trial = Trial::default();
         trial.kind = kind;
@@ -242,61 +238,14 @@ fn an_interrupted_change_skips_its_command_only_if_verify_passes() {
             passes,
             ..Findings::default()
         };
-        let (trial, _) = Host::start("present", false).run(findings, None);
+        let (trial, _) = Host::start(false).run(findings, None);
         assert_eq!(trial.terms.is_resumed, is_resumed);
     }
 }
 
 #[test]
-fn a_rollback_skips_only_an_edited_verify_that_failed_with_the_good_files() {
-    for (passed_verify, passes, is_skipped) in [
-        ("old", false, true),
-        ("old", true, false),
-        ("present", false, false),
-    ] {
-        let mut host = Host::start(passed_verify, false);
-        let findings = Findings {
-            passes: Some(passes),
-            ..Findings::default()
-        };
-        host.run(findings, Some(Step::Activate));
-
-        let (rollback, _) = host.run(Findings::default(), None);
-        assert_eq!(rollback.terms.skips_verify, is_skipped);
-    }
-}
-
-#[test]
-fn a_host_is_not_up_to_date_until_its_edited_verify_passes() {
-    let mut host = Host::start("old", true);
-    host.deployer.hear(Some(QueueStatus::default()), host.now);
-    assert!(matches!(host.next(), Task::TestVerify));
-    host.deployer.tested_verify(
-        super::VerifyResult::Failed(String::from("exit 1")),
-        host.now,
-    );
-    assert!(matches!(
-        host.answer(Verdict::Accepted, false),
-        RolloutStep::Unable { .. }
-    ));
-
-    host.now += Duration::from_secs(1);
-    assert!(matches!(host.next(), Task::TestVerify));
-    host.deployer
-        .tested_verify(super::VerifyResult::Passed, host.now);
-    assert!(matches!(
-        host.answer(Verdict::Accepted, false),
-        RolloutStep::Applied { .. }
-    ));
-    assert_eq!(
-        host.deployer.evidence().verified.as_deref(),
-        Some("present")
-    );
-}
-
-#[test]
 fn even_a_first_run_is_rolled_back_and_blamed_if_that_restores_contact() {
-    let mut host = Host::start("present", false);
+    let mut host = Host::start(false);
     host.deployer
         .observe(View::default(), Comparison::default());
     host.lose_contact(true);
@@ -307,7 +256,7 @@ fn even_a_first_run_is_rolled_back_and_blamed_if_that_restores_contact() {
 
 #[test]
 fn a_loss_of_contact_that_outlasts_the_rollback_is_excused_once() {
-    let mut host = Host::start("present", false);
+    let mut host = Host::start(false);
     host.lose_contact(false);
     host.survey(PortState::Unreachable);
     host.survey(PortState::Open);
@@ -320,7 +269,7 @@ fn a_loss_of_contact_that_outlasts_the_rollback_is_excused_once() {
 
 #[test]
 fn a_change_that_a_restart_has_interrupted_is_rolled_back_only_without_contact() {
-    let mut host = Host::start("present", false);
+    let mut host = Host::start(false);
     host.answer(Verdict::Accepted, false);
     let Task::Save(progress) = host.deployer.next(&host.facts, host.now) else {
         panic!("no save");
@@ -350,7 +299,7 @@ fn a_change_that_a_restart_has_interrupted_is_rolled_back_only_without_contact()
 
 #[test]
 fn a_hook_that_stops_while_it_is_cut_off_saves_no_failure() {
-    let mut host = Host::start("present", false);
+    let mut host = Host::start(false);
     host.lose_contact(false);
     host.facts.stop = Some(Stop::Interrupt);
 
@@ -360,7 +309,7 @@ fn a_hook_that_stops_while_it_is_cut_off_saves_no_failure() {
 
 #[test]
 fn a_retiring_hook_rolls_back_and_reports_before_it_exits() {
-    let mut host = Host::start("present", false);
+    let mut host = Host::start(false);
     host.run(Findings::default(), Some(Step::Activate));
     host.facts.stop = Some(Stop::Retire);
 
@@ -401,7 +350,7 @@ fn lost_files_restart_only_a_service_that_is_down_on_a_host_that_is_not_drained(
         (true, false, false),
         (false, true, false),
     ] {
-        let mut host = Host::start("present", false);
+        let mut host = Host::start(false);
         host.facts.has_missing_file = true;
         let obstacle = Obstacle::Precedence {
             host: String::from("other"),
@@ -425,7 +374,7 @@ fn lost_files_restart_only_a_service_that_is_down_on_a_host_that_is_not_drained(
 
 #[test]
 fn a_failed_prepare_touches_neither_files_nor_services() {
-    let mut host = Host::start("present", false);
+    let mut host = Host::start(false);
     host.facts.must_prepare = true;
 
     let (_, steps) = host.run(Findings::default(), Some(Step::Prepare));
@@ -445,7 +394,7 @@ fn a_turn_is_not_renewed_once_its_substitute_has_gone() {
 
 #[test]
 fn a_restart_runs_the_command_once_even_beside_edited_checks() {
-    let mut host = Host::start("present", true);
+    let mut host = Host::start(true);
     host.restart = Some(String::from("x"));
     host.answer(Verdict::Accepted, false);
 
@@ -479,7 +428,7 @@ fn grant_repair(host: &mut Host, has_substitute: bool) -> Task {
 
 #[test]
 fn drift_does_not_restart_a_primary_that_has_a_substitute() {
-    let mut host = Host::start("present", false);
+    let mut host = Host::start(false);
     host.terms = Some(TurnTerms {
         is_primary: true,
         ..TurnTerms::default()
@@ -490,10 +439,10 @@ fn drift_does_not_restart_a_primary_that_has_a_substitute() {
 
 #[test]
 fn drift_runs_the_command_only_with_a_substitute_or_for_a_dead_service() {
-    let mut redundant = Host::start("present", false);
+    let mut redundant = Host::start(false);
     assert!(matches!(grant_repair(&mut redundant, true), Task::Run(_)));
 
-    let mut sole = Host::start("present", false);
+    let mut sole = Host::start(false);
     assert!(matches!(
         grant_repair(&mut sole, false),
         Task::RepairInPlace { .. }
@@ -504,7 +453,7 @@ fn drift_runs_the_command_only_with_a_substitute_or_for_a_dead_service() {
 
 #[test]
 fn a_failed_repair_halts_no_rollout() {
-    let mut host = Host::start("present", false);
+    let mut host = Host::start(false);
     grant_repair(&mut host, false);
     host.deployer
         .repaired(RepairResult::Failed("disk full".to_owned()), host.now);
@@ -515,7 +464,7 @@ fn a_failed_repair_halts_no_rollout() {
 
 #[test]
 fn drift_that_follows_each_reload_ends_the_reloads() {
-    let mut host = Host::start("present", false);
+    let mut host = Host::start(false);
     for expected in [true, true, true, false, true] {
         let task = grant_repair(&mut host, false);
         assert!(matches!(task, Task::RepairInPlace { may_reload } if may_reload == expected));
@@ -535,7 +484,7 @@ fn only_a_lasting_fault_makes_the_baseline_failing() {
         (true, false, Some(false), 0, Failing),
         (true, false, None, 0, Failing),
     ] {
-        let mut host = Host::start("present", false);
+        let mut host = Host::start(false);
         host.facts.has_services = has_services;
         host.terms = Some(TurnTerms {
             is_down,
@@ -586,7 +535,7 @@ fn the_message_of_a_template_stays_hidden_after_a_restart() {
 
 #[test]
 fn keys_that_keep_changing_cannot_cancel_every_turn() {
-    let mut host = Host::start("present", false);
+    let mut host = Host::start(false);
     for can_cancel in [true, true, false] {
         let step = host.answer(Verdict::Accepted, false);
         assert!(matches!(
@@ -611,7 +560,7 @@ fn keys_that_keep_changing_cannot_cancel_every_turn() {
 impl Host {
     /// Starts a hook with `after`, and lets newer keys supersede a change that has replaced its files.
     fn supersede(at_once: Option<u32>, can_roll_back: bool) -> Self {
-        let mut host = Self::start("present", false);
+        let mut host = Self::start(false);
         let mut settings = host.deployer.settings.clone();
         settings.options.at_once = at_once;
         let evidence = host.deployer.evidence().clone();
@@ -802,7 +751,7 @@ fn a_balancer_waits_for_a_new_backend_only_after_it_has_returned_its_turn() {
 #[test]
 fn newer_keys_end_the_rollback_of_a_failed_change_only_without_predecessors() {
     for has_predecessors in [false, true] {
-        let mut host = Host::start("present", false);
+        let mut host = Host::start(false);
         if has_predecessors {
             host.query.order.after.push(String::from("db"));
         }

@@ -417,10 +417,8 @@ impl Deployer {
             };
         } else if kind == TrialKind::Rollback && self.machine.is_interrupted() {
             // Nothing has failed, and the newer keys must wait. So return to the very files that last passed.
-            terms.skips_verify = self.find_verify_failure().is_some();
             terms.can_be_superseded = false;
         } else if kind.is_return() {
-            terms.skips_verify = self.find_verify_failure().is_some();
             // Files that succeeded only on this host could still be faulty, and those that succeeded
             // on all hosts could be obsolete. So the attempts alternate between them.
             terms.prefers_proven = !self.history.has_tried_proven;
@@ -457,10 +455,7 @@ impl Deployer {
             Step::NoteServices => self.machine.queue_status().is_some(),
             // Probe only on the first attempt. By the time of a retry, the change itself might have
             // broken the service.
-            Step::ProbeBefore => {
-                !facts.is_command_pending
-                    && (trial.terms.granted.is_degraded || self.has_untested_verify())
-            }
+            Step::ProbeBefore => !facts.is_command_pending && trial.terms.granted.is_degraded,
             Step::Prepare => facts.must_prepare,
             Step::KeepGoodFiles => self.settings.definition.rolls_back,
             Step::ProbeInterrupted => trial.terms.is_resumed && has_verify,
@@ -490,7 +485,7 @@ impl Deployer {
         let found = trial.findings;
         match step {
             Step::NoteServices => self.note_baseline(trial, facts),
-            Step::ProbeBefore => self.note_earlier_health(trial),
+            Step::ProbeBefore => self.note_probe(trial),
             Step::Stage | Step::Check if trial.kind == TrialKind::Refresh => {}
             Step::Stage => self.plan_change(trial, facts),
             Step::Check if found.has_checked_all => {
@@ -512,19 +507,6 @@ impl Deployer {
             | Step::MarkPending
             | Step::Restore
             | Step::CommitRollback => {}
-        }
-    }
-
-    fn note_earlier_health(&mut self, trial: &Trial) {
-        self.note_probe(trial);
-
-        if trial.findings.passes == Some(false)
-            && self.has_untested_verify()
-            && let Some(edited) = &mut self.edited_verify
-        {
-            edited.failure = Some(String::from(
-                "edited verify: fails with the last good files",
-            ));
         }
     }
 
@@ -589,7 +571,6 @@ impl Deployer {
         } else if trial.has_acted {
             self.evidence
                 .note_change(definition, trial.findings.durations);
-            self.accept_verify();
             if trial.terms.restart.is_some() {
                 self.evidence.restarted.clone_from(&trial.terms.restart);
             }

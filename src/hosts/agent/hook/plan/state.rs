@@ -55,7 +55,7 @@ pub struct StatePlan {
     /// another key.
     pub(crate) rollout_subject: Subject,
     /// The plan for the last definition of this hook that succeeded, kept for a rollback. Set only
-    /// if the hook is defined in a key, and its definition has changed since that success.
+    /// if the definition has changed since that success.
     pub(crate) previous: Option<Arc<StatePlan>>,
     /// Whether this hook was started because its definition was added or edited in the cluster's
     /// keys.

@@ -8,7 +8,7 @@ use oxetcd_hookfile::steps::{has_new_start_command, list_start_commands};
 use oxetcd_rollout::host::evidence::Definition;
 
 use super::migrate;
-use super::state_file::{NO_VERIFY, RenderRecord};
+use super::state_file::RenderRecord;
 use crate::hook::plan::state::StatePlan;
 
 impl StatePlan {
@@ -21,7 +21,6 @@ impl StatePlan {
 
     pub(crate) fn to_definition(&self) -> Definition {
         Definition {
-            verify: self.digest_verify(),
             commands: self.digest_commands(),
             checks: self.digest_checks(),
             limits: self.limits(),
@@ -99,10 +98,7 @@ impl StatePlan {
 
         parts.extend(file_checks.flat_map(|check| check.command("path")));
         parts.extend(self.hook.files.check.iter().flatten().cloned());
-        self.digest_with_environment(parts)
-    }
 
-    fn digest_with_environment(&self, mut parts: Vec<String>) -> String {
         let variables = self.hook.environment.iter();
         parts.extend(variables.map(|(name, value)| format!("{name}={value}")));
         parts.extend(self.spec.user.iter().map(|user| user.account.name.clone()));
@@ -134,15 +130,6 @@ impl StatePlan {
     pub(super) fn digest_start_commands(&self) -> String {
         let commands = list_start_commands(&self.hook);
         digest(commands.map(|command| command.unwrap_or_default().as_bytes()))
-    }
-
-    /// Returns a digest that covers the `verify` command, its environment and its user.
-    pub(super) fn digest_verify(&self) -> String {
-        let Some(words) = &self.hook.verify else {
-            return NO_VERIFY.to_owned();
-        };
-
-        self.digest_with_environment(words.clone())
     }
 }
 
@@ -190,7 +177,6 @@ mod tests {
                 "{name}"
             );
             assert_eq!(plan.digest_commands(), stored["commands"], "{name}");
-            assert_eq!(plan.digest_verify(), stored["verified"], "{name}");
         }
     }
 

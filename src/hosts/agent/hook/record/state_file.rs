@@ -33,10 +33,6 @@ use crate::services::LocalService;
 /// The newest version of the state file's format.
 const FORMAT: u32 = 2;
 
-/// The value that `HookEvidence::verified` stores in place of a digest if the hook has no `verify`
-/// command.
-pub(crate) const NO_VERIFY: &str = "none";
-
 /// The content of a hook's state file: what it last applied, and the progress of any unfinished change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, expecting = "struct Record")]
@@ -106,6 +102,9 @@ pub(crate) struct RenderRecord {
     /// The hook definition that last succeeded, if the hook is defined in a key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) hook: Option<KeySource>,
+    /// The text of the hook file that last succeeded, if the hook is a local one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) hook_file: Option<String>,
     #[serde(skip_serializing_if = "SiteRecord::is_empty")]
     pub(crate) site: SiteRecord,
     /// Whether the hook had succeeded with a different `key` setting before this record was reset.
@@ -220,12 +219,6 @@ impl RenderRecord {
             atomic_file::remove_if_exists(&plan.good_path()).map_err(StateError::Write)?;
         }
 
-        // Hooks with `verify` always set `format`, so a record without `format` comes from a run
-        // that had no `verify`. Store that fact, so that the hook notices if `verify` has since
-        // been added.
-        if self.format.is_none() && plan.is_guarded() {
-            self.evidence.verified = Some(NO_VERIFY.to_owned());
-        }
         self.format = plan.is_guarded().then_some(FORMAT);
 
         // Discard the saved progress if rollback was turned off, or if the hook now has no
@@ -494,6 +487,14 @@ pub(crate) fn replace_file(path: &Path, text: &str) -> io::Result<File> {
 mod tests {
     use super::*;
 
+    /// Removes the digest of `verify`, whose place the saved hook file has taken.
+    fn drop_verified(text: &str) -> String {
+        match text.split_once("\"verified\":") {
+            Some((before, rest)) => [before, rest.split_once(',').expect("a field").1].concat(),
+            None => text.to_owned(),
+        }
+    }
+
     #[test]
     fn both_formats_are_written_as_they_are_read_and_a_later_one_is_refused() {
         let directory = tempfile::tempdir().expect("a directory");
@@ -514,7 +515,10 @@ mod tests {
             let (file, record) = RecordFile::open(&path, "/app").expect("read");
             assert_eq!(record.has_rolled_back(), text.contains("rolled-back"));
             file.save(&record).expect("saved");
-            assert_eq!(std::fs::read_to_string(&path).expect("text"), text);
+            assert_eq!(
+                std::fs::read_to_string(&path).expect("text"),
+                drop_verified(text)
+            );
         }
         std::fs::write(&path, r#"{"format":3,"key":[]}"#).expect("written");
         assert!(matches!(

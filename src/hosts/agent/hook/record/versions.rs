@@ -1,11 +1,10 @@
-//! Handles edits to a hook whose definition is stored in a key.
+//! Handles edits of a hook's definition, whether that is a local file or is stored in a key.
 //!
-//! The hook reads its definition together with its other keys. It acts only while the stored
+//! An edit can be faulty, so it is tried like any other release, and the host keeps the last working
+//! definition until the edit has succeeded there. Meanwhile, a rollback and a refresh run the old commands.
+//!
+//! A hook from a key reads its definition together with its other keys, and acts only while the stored
 //! definition matches the one that it is running.
-//!
-//! An edit can be faulty, so the host keeps the last working definition until the edit has
-//! succeeded there. Meanwhile, the host stays in the old definition's rollout, and a rollback runs
-//! the old commands.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -13,7 +12,7 @@ use std::sync::Arc;
 use oxetcd_base::access::site_layout::instances_prefix;
 use oxetcd_fleet::rollout::UntriedSteps;
 use oxetcd_fleet::rollout::order::HookOrder;
-use oxetcd_hookfile::schema::file::Hook;
+use oxetcd_hookfile::schema::file::{Hook, parse};
 use oxetcd_hookfile::site::find_announcer;
 use oxetcd_hookfile::steps::{compare, compare_in_site, has_checks};
 use oxetcd_template::watched::subject::Subject;
@@ -33,9 +32,6 @@ impl HookPlan {
             **present = complete;
         }
 
-        // If the hook is defined in a key, inherit `rollout` and `on-failure: rollback` from its
-        // last working definition. An edit that removes these settings is thus still applied in
-        // turns, and rolled back if it fails.
         if let Self::State(present) = &mut plan
             && let Some(hook) = present.read_previous_version()
             && let Ok(Self::State(previous)) = Self::resolve(&present.name, &hook, directory, state)
@@ -101,18 +97,32 @@ impl StatePlan {
 
     /// Returns the hook version that last succeeded on this host, if it differs from the version in this plan.
     pub(in crate::hook) fn read_previous_version(&self) -> Option<Hook> {
-        let present = self.hook.source.as_ref()?;
-        let passed = RenderRecord::peek(&self.state).hook?;
+        let record = RenderRecord::peek(&self.state);
+        let Some(present) = &self.hook.source else {
+            // A local hook with another key starts with a new record.
+            let passed = parse(&record.hook_file?).ok()?;
+            let is_edited = passed != *self.hook && record.key == self.subject.label();
+            return is_edited.then_some(passed);
+        };
 
+        let passed = record.hook?;
         if passed == *present || passed.api != present.api {
             return None;
         }
         passed.parse().ok()
     }
 
-    /// Inherits `rollout` and `on-failure: rollback` from the hook's previous version. An edit that
-    /// removes those settings is thus still applied in turns, and rolled back if it fails.
+    /// Makes this plan the successor of the hook's version that last passed.
     pub(in crate::hook) fn succeed(&mut self, previous: Self) {
+        if self.hook.source.is_some() {
+            self.inherit_guards(&previous);
+        }
+        self.previous = Some(Arc::new(previous));
+    }
+
+    /// Inherits the turns and the rollback of `previous`. An edit of a key reaches all hosts at once, so
+    /// it needs those guards even if it removes them.
+    fn inherit_guards(&mut self, previous: &Self) {
         let own = (self.at_once, self.rolls_back);
 
         // A site's hook has other hosts than the hand-written one, so they share no rollout.
@@ -130,7 +140,6 @@ impl StatePlan {
         self.rolls_back |= previous.rolls_back;
         self.stops &= !previous.rolls_back;
         self.has_inherited_guards = own != (self.at_once, self.rolls_back);
-        self.previous = Some(Arc::new(previous));
     }
 
     /// Returns the settings of this version and the previous one that determine the order of hooks.
@@ -180,9 +189,24 @@ impl StatePlan {
         has_inherited && !self.is_untried(record)
     }
 
-    /// Returns whether the hook is defined in a key, and its current definition has not yet succeeded on this host.
+    /// Returns whether the hook's current definition has not yet succeeded on this host. A local hook
+    /// counts only if it was edited.
     pub(crate) fn is_untried(&self, record: &RenderRecord) -> bool {
-        self.hook.source.is_some() && self.hook.source != record.hook
+        match &self.hook.source {
+            Some(source) => record.hook.as_ref() != Some(source),
+            None => {
+                self.previous.is_some() && record.hook_file.as_deref() != Some(&self.hook.text.0)
+            }
+        }
+    }
+
+    /// Records the hook's current definition as the one that last succeeded.
+    pub(crate) fn note_pass(&self, record: &mut RenderRecord) {
+        record.hook.clone_from(&self.hook.source);
+        record.hook_file = match self.hook.source {
+            Some(_) => None,
+            None => Some(self.hook.text.0.to_string()),
+        };
     }
 
     /// Returns the plan of the previous hook version, or `None` once the current version has succeeded on this host.
@@ -237,7 +261,11 @@ impl StatePlan {
             return UntriedSteps::None;
         }
 
-        match record.hook.as_ref().map(|passed| passed.parse()) {
+        let passed = match &self.previous {
+            Some(previous) => Some(Ok(Hook::clone(&previous.hook))),
+            None => record.hook.as_ref().map(|passed| passed.parse()),
+        };
+        match passed {
             // A plan cannot know how long the steps took here, so a time limit restarts nothing.
             Some(Ok(passed)) if passed.site.is_some() || self.is_service() => {
                 compare_in_site(&passed, &self.hook)

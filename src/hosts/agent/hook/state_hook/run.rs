@@ -180,15 +180,6 @@ pub(in crate::hook) async fn run(
     for warning in run.plan.warnings() {
         run.print(&format!("warning: {warning}"));
     }
-    if run
-        .record
-        .evidence
-        .has_doubtful_limit(&run.plan.to_definition())
-    {
-        run.print(
-            "warning: a time limit is shorter than its step took in the last change; check `timeout` and `verify-timeout`",
-        );
-    }
 
     // Lock the output files now, so that if two hooks write the same file, the hook that starts
     // first wins. Ignore a conflict here, because each rendering retries the locks and reports any

@@ -405,8 +405,7 @@ impl World {
                         .responded(Ok::<_, &str>(response), now);
                 }
                 Task::Run(trial) => self.continue_trial(number, trial, Ok(())),
-                task @ (Task::TestVerify
-                | Task::SurveyContact
+                task @ (Task::SurveyContact
                 | Task::CompareFiles
                 | Task::RestoreFiles
                 | Task::RewriteFiles

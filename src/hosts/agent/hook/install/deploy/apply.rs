@@ -480,7 +480,7 @@ impl Applier {
         self.record.index = change.index;
         self.record.tree = change.tree;
         self.record.was_whole = !change.is_partial;
-        self.record.hook.clone_from(&self.plan.hook.source);
+        self.plan.note_pass(&mut self.record);
         self.record
             .files
             .retain(|dest, _| !change.pruned.contains(dest));

@@ -59,7 +59,7 @@ impl ApplyError {
 }
 
 /// Returns the cause of a health check that has failed in `step`.
-pub(crate) fn explain_health(step: TurnStep, outcome: &Outcome) -> FailureCause {
+fn explain_health(step: TurnStep, outcome: &Outcome) -> FailureCause {
     let mut cause = explain_outcome(step, outcome);
 
     // Always state a result, because a client searches the output of a host that omits it.

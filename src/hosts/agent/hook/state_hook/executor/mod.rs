@@ -199,7 +199,6 @@ impl Executor {
                     has_new_clearance = true;
                 }
                 Task::Run(mut trial) => Box::pin(self.run_trial(&mut trial)).await,
-                Task::TestVerify => Box::pin(self.try_edited_verify()).await,
                 Task::SurveyContact => {
                     self.show(false);
                     Box::pin(survey_between_trials(&mut self.deployer, &mut self.applier)).await;

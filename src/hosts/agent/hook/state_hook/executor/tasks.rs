@@ -1,21 +1,15 @@
-//! Carries out the deployer's tasks between trials: requests, the test of `verify`, and repairs.
+//! Carries out the deployer's tasks between trials: requests and repairs.
 
 use std::time::{Duration, Instant};
 
-use oxetcd_fleet::report::TurnStep;
 use oxetcd_fleet::rollout::{Obstacle, Request, RolloutStep};
 use oxetcd_rollout::host::Status;
-use oxetcd_rollout::host::deployer::{RepairResult, VerifyResult};
+use oxetcd_rollout::host::deployer::RepairResult;
 
 use super::Executor;
-use crate::hook::install::deploy::cause::explain_health;
-use crate::hook::install::deploy::process::TurnProcess;
-use crate::hook::install::deploy::{Applier, ApplyError};
+use crate::hook::install::deploy::ApplyError;
 use crate::hook::install::site::in_place;
-use crate::hook::process::command::Outcome;
-use crate::hook::process::shutdown::Stage;
 use crate::hook::record::drift::save_edits;
-use crate::hook::status;
 
 /// The pause before a new host gives up the last good values, if the halt blocks those too.
 const FALLBACK_PAUSE: Duration = Duration::from_secs(1);
@@ -57,44 +51,6 @@ impl Executor {
             self.turn.deferred = self.prepared.replace(prepared);
             self.observe().await;
         }
-    }
-
-    /// Tests an edited `verify` by running it once, and reports the result. Does not run the hook's
-    /// main command. The test keeps a mistake in `verify` from being blamed on the next key change.
-    pub(super) async fn try_edited_verify(&mut self) {
-        self.update(|status| status.running_since = Some(status::now()));
-        self.applier.refresh_context();
-        let outcome = run_verify(&self.applier, || self.has_newer_rendering()).await;
-        self.update(|status| status.running_since = None);
-
-        let result = match outcome {
-            Some(outcome) if outcome.is_success() => {
-                self.print("the edited verify has passed");
-                VerifyResult::Passed
-            }
-            Some(outcome) => VerifyResult::Failed(self.reject_verify(&outcome).await),
-            None => VerifyResult::Cancelled,
-        };
-        self.deployer.tested_verify(result, Instant::now());
-    }
-
-    /// Reports the failure of an edited `verify`, and returns the reason.
-    async fn reject_verify(&self, outcome: &Outcome) -> String {
-        let reason = format!("edited verify: {}", outcome.summary());
-        let cause = explain_health(TurnStep::Health, outcome);
-        let prepared = self.prepared.as_ref();
-        let output = self.applier.runner.output.take();
-        self.failures
-            .report(&self.applier, prepared, cause, reason.clone(), output)
-            .await;
-        self.update(|status| status.fail(reason.clone(), status::now()));
-
-        if self.deployer.find_verify_failure() != Some(&reason) {
-            self.print(&format!(
-                "the edited verify {outcome}; nothing was restarted; correct the hook file, or repair the service"
-            ));
-        }
-        reason
     }
 
     /// Writes missing or externally edited output files again, without running the hook's command.
@@ -156,26 +112,5 @@ impl Executor {
             self.print(&format!("warning: {error}"));
         }
         self.deployer.restored(is_written.unwrap_or(false));
-    }
-}
-
-/// Runs `verify` once. Returns `None` if the run is cancelled, which happens when the hook
-/// stops or its rendered files change.
-async fn run_verify(applier: &Applier, has_newer_rendering: impl Fn() -> bool) -> Option<Outcome> {
-    let verify = applier.plan.verify.as_ref()?;
-    let mut process = TurnProcess::start_verify(applier, verify);
-
-    loop {
-        if let Some(outcome) = process.wait(Stage::Running).await {
-            return Some(outcome);
-        }
-        if let Some(limit) = verify.timeout {
-            process.enforce(limit);
-        }
-
-        if applier.is_stopping() || has_newer_rendering() {
-            process.terminate().await;
-            return None;
-        }
     }
 }

@@ -391,7 +391,6 @@ impl World {
                     hook.reads_at.get_or_insert(self.now);
                     self.count("repair of files");
                 }
-                Task::TestVerify => panic!("no event edits verify"),
                 Task::SurveyContact => panic!("no simulated turn checks contact"),
                 Task::RepairInPlace { .. } => panic!("no event edits a file"),
             }

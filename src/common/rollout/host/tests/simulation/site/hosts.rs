@@ -331,8 +331,7 @@ impl World {
                     deployer.probed(probe, now);
                 }
 
-                Task::TestVerify
-                | Task::SurveyContact
+                Task::SurveyContact
                 | Task::CompareFiles
                 | Task::RestoreFiles
                 | Task::RewriteFiles

@@ -5,7 +5,7 @@
 //!
 //! Its hosts announce nothing, and crash at every step. `health` adds the
 //! services and the balancer on which the coordinator decides. `site` adds `after`, retirement and the verdicts of jobs.
-//! `guards` adds implied turns and rollbacks, expiring keys, a new hook, and hosts of 0.8.0.
+//! `guards` adds expiring keys, edits of the command, and a new hook.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

@@ -171,8 +171,10 @@ pub(crate) enum Outcome {
     TimedOut(Duration),
     /// The command was terminated because this process is stopping.
     Stopped,
-    /// The command succeeded, but a program still uses its old configuration. Holds the reason.
+    /// The command succeeded, but a program does not run with its new configuration. Holds the reason.
     NotLoaded(String),
+    /// The command succeeded, but a program has rejected the reload, and keeps running as before.
+    Rejected(String),
     /// The command could not be started. `found` tells whether its program exists.
     NotStarted {
         program: String,
@@ -218,7 +220,7 @@ impl Outcome {
             }
             Self::Signalled(signal) => u8::try_from(CODE_SIGNALLED + signal).unwrap_or(u8::MAX),
             Self::TimedOut(_) => CODE_TIMED_OUT,
-            Self::NotLoaded(_) | Self::Unhealthy(_) => 1,
+            Self::NotLoaded(_) | Self::Rejected(_) | Self::Unhealthy(_) => 1,
             Self::InStep(_, outcome) => outcome.code(),
             Self::Stopped => {
                 u8::try_from(CODE_SIGNALLED + Signal::SIGTERM as i32).unwrap_or(u8::MAX)
@@ -244,7 +246,9 @@ impl fmt::Display for Outcome {
                 write!(f, "timed out after {} s", limit.as_secs_f64())
             }
             Self::Stopped => write!(f, "was terminated at shutdown"),
-            Self::NotLoaded(reason) => write!(f, "succeeded, but {reason}"),
+            Self::NotLoaded(reason) | Self::Rejected(reason) => {
+                write!(f, "succeeded, but {reason}")
+            }
             Self::NotStarted { program, cause, .. } => {
                 write!(f, "cannot be started: {program}: {cause}")
             }
@@ -266,7 +270,9 @@ impl Outcome {
                 .map_or_else(|_| format!("signal {signal}"), |signal| signal.to_string()),
             Self::TimedOut(limit) => format!("timeout after {} s", limit.as_secs_f64()),
             Self::Stopped => String::from("terminated"),
-            Self::NotLoaded(reason) | Self::Refused(reason) => reason.clone(),
+            Self::NotLoaded(reason) | Self::Rejected(reason) | Self::Refused(reason) => {
+                reason.clone()
+            }
             Self::NotStarted { program, cause, .. } => {
                 format!("{program} cannot be started: {cause}")
             }

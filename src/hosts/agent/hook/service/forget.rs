@@ -11,6 +11,7 @@ use oxetcd_base::util::tick::wait_for_tick;
 use oxetcd_system::host::atomic_file::remove_if_exists;
 
 use crate::hook::record::lock_file::{self, Lock};
+use crate::hook::record::volatile;
 use crate::hook::status::notify::Notify;
 
 /// The time for which the state of a removed hook is kept. It equals that of removed files.
@@ -75,6 +76,7 @@ fn forget(state: &Path, name: &str, paths: &[PathBuf]) -> io::Result<()> {
         return Ok(());
     };
 
+    volatile::remove(&state_files[0])?;
     let marker = to_path(state, name, MARKER);
     for path in paths.iter().filter(|path| **path != marker) {
         let has_extension =

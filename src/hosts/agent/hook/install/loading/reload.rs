@@ -128,12 +128,8 @@ impl ReloadWatch {
                         return Ok(());
                     }
                     if is_final && workers == self.master.list_workers() {
-                        return Err(self
-                            .explain(
-                                "has rejected the reload, and keeps its old configuration",
-                                output,
-                            )
-                            .await);
+                        let event = "has rejected the reload, and keeps its old configuration";
+                        return Err(Outcome::Rejected(self.explain(event, output).await));
                     }
                 }
                 Some(_) | None => idle_since = Instant::now(),
@@ -154,7 +150,8 @@ impl ReloadWatch {
         let may_reload = command.iter().any(|word| is_reload_verb(word))
             || sends_reload_signal(command, self.master.program);
         if is_down && may_reload {
-            return Err(self.explain("has exited during the reload", output).await);
+            let event = "has exited during the reload";
+            return Err(Outcome::NotLoaded(self.explain(event, output).await));
         }
         Ok(())
     }
@@ -181,7 +178,7 @@ impl ReloadWatch {
 
     /// Describes the failure. The program's own error messages may quote its configuration, so they
     /// are shown only as the command's output.
-    async fn explain(&self, event: &str, output: &OutputTail) -> Outcome {
+    async fn explain(&self, event: &str, output: &OutputTail) -> String {
         let log = match &self.log {
             Some(log) => read_appended(log),
             None => {
@@ -196,7 +193,7 @@ impl ReloadWatch {
             output.push(format!("{message}\n").as_bytes());
             stderr::line(message);
         }
-        Outcome::NotLoaded(format!("{} {event}", self.unit))
+        format!("{} {event}", self.unit)
     }
 }
 

@@ -5,6 +5,7 @@ use oxetcd_rollout::host::release::{Decision, Wanted};
 
 use super::Executor;
 use crate::hook::install::deploy::{Applier, ApplyError};
+use crate::hook::process::command::Outcome;
 use crate::hook::render::prepare::Prepared;
 
 impl Executor {
@@ -62,12 +63,19 @@ impl Executor {
         } = &mut self.applier;
         record.ledger.has_untried_facts |= present.has_lost_volatile_files(record);
 
+        let runs_good_files = !record.is_command_pending && !record.ledger.has_untried_facts;
+
         let present_plan = std::mem::replace(&mut self.applier.plan, plan);
         let deferred = self.turn.deferred.replace(latest);
         let digest = refreshed.digest.clone();
         self.prepared = Some(refreshed);
 
         let result = self.run_steps(trial).await;
+        let is_rejected = matches!(result, Err(ApplyError::Command(_, Outcome::Rejected(_))));
+        if is_rejected && runs_good_files && self.applier.plan.rolls_back {
+            let restored = Box::pin(self.restore_loaded_files()).await;
+            self.applier.warn_on_error(restored);
+        }
 
         self.prepared = std::mem::replace(&mut self.turn.deferred, deferred);
         self.applier.plan = present_plan;
@@ -75,6 +83,15 @@ impl Executor {
             self.keep_passed(Some(digest));
         }
         result
+    }
+
+    /// Restores the files that the service still runs after it has rejected a reload, or it could not start
+    /// again. That takes the service back to no older fact, and the refresh stays owed.
+    async fn restore_loaded_files(&mut self) -> Result<(), ApplyError> {
+        self.applier.restore().await?;
+        self.applier.record.end_command();
+        self.applier.record.ledger.has_untried_facts = false;
+        self.applier.save().await
     }
 
     /// Puts the newest facts into the last good files, before those are restored.

@@ -87,18 +87,18 @@ def test_without_access_control_the_journal_needs_the_consent_of_the_hook(member
 def test_an_edited_verify_is_tried_without_the_command(member, host, rollout):
     host.configure(verify="true", rollout=rollout).start().wait_until_settled("one")
 
-    host.configure(verify="echo wrong port; exit 7", rollout=rollout)
-    host.wait_for("failing", "one", "edited verify: exit 7")
+    wrong = {"verify": "echo wrong port; exit 7", "verify_timeout": 1, "rollout": rollout}
+    host.configure(**wrong).wait_for("failing", "one", "verify: exit 7")
     assert wait_for_failure(member, host.name, "verify")["output"] == "wrong port"
     host.ctl("doctor", status=5)
     host.kill()
-    host.start().wait_for("failing", "one", "edited verify: exit 7")
+    host.start().wait_for("failing", "one", "verify: exit 7")
 
     # A correction also ends a run that hangs.
     host.configure(verify="touch hanging; sleep 1000", rollout=rollout)
     wait_for((host.folder / "hanging").exists, "verify hangs")
     host.configure(verify="echo >>tries", rollout=rollout)
-    wait_for(lambda: "the edited verify has passed" in host.read_log(), "the correction is tried")
+    wait_for((host.folder / "tries").exists, "the correction is tried")
     host.wait_for("up to date", "one")
     if rollout:
         assert "applied on 1 host" in host.ctl("rollout", "wait", "/config/app")
@@ -111,7 +111,7 @@ def test_an_edited_verify_is_tried_without_the_command(member, host, rollout):
 
 def test_a_wrong_verify_does_not_fail_the_rollback(host):
     host.configure(on_failure=None).start().wait_for("up to date", "one")
-    host.configure(verify="exit 7", verify_timeout=1).wait_for("failing", "one", "edited verify")
+    host.configure(verify="exit 7", verify_timeout=1).wait_for("failing", "one", "verify")
 
     host.put("two")
     host.wait_for("rolled back", "one")

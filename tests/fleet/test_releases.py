@@ -378,12 +378,12 @@ def test_hooks_follow_a_failover_with_their_recorded_releases_and_stay_halted(pr
     assert set(halts) == {"implied", "written", "edited"}
     assert list_halts(read_rollouts(member)) == halts
 
-    for hook in ("implied", "plain"):
+    for hook in ("edited", "implied", "plain", "written"):
         member.ctl("set", f"/config/{hook}/primary", "pg3", "--ttl", "600")
     member.ctl("v3", "put", "/config/leased/primary", "pg3", "--lease", "1")
 
     commands = fleet.folder / "commands"
-    expected = [f"{host} {hook} second pg3" for host in ("w1", "w2") for hook in ("implied", "leased", "plain")]
+    expected = [f"{host} {hook} second pg3" for host in ("w1", "w2") for hook in ("edited", "implied", "leased", "plain", "written")]
     wait_for(lambda: set(expected) <= set(commands.read_text().splitlines()), "both hosts follow each primary")
     assert sorted(commands.read_text().splitlines()) == expected
     assert list_halts(read_rollouts(member)) == halts

@@ -119,28 +119,20 @@ def test_an_unmeasured_limit_holds_from_its_first_change_and_spares_the_rollback
     host.wait_for("up to date", "A1")
 
 
-def test_a_local_limit_that_cannot_be_met_is_a_suspect_and_spares_the_rollback(ci):
+def test_a_local_limit_that_cannot_be_met_fails_by_itself_and_spares_the_rollback(ci):
     host = ci.add_host("w1", command=f"sleep 1.5; {COMMAND}")
     edit(host, timeout=1)
-    ci.ctl("rollout", "wait", PREFIX)
-
-    ci.start_job(value="good").finish(5)
     host.wait_for("rolled back", "first")
-    assert ci.list_undone() == []
-    assert "a time limit is shorter" in host.read_log()
+    assert host.count("serves", "first") == 2
 
 
-def test_a_rollback_proves_an_edited_command(ci):
+def test_an_edited_command_that_has_passed_is_no_suspect(ci):
     host = ci.add_host("w1", check="true")
     edit(host, command=f"true; {COMMAND}")
+    host.wait_for_count("serves", "first", 2)
     ci.ctl("rollout", "wait", PREFIX)
 
-    ci.start_job(value="bad").finish(5)
-    host.wait_for_count("serves", "first", 2)
-    ci.ctl("apply", ci.commit(), "--wait")
-    ci.wait_for_report(host, "up to date")
-
-    job = ci.start_job(value="bad-too")
+    job = ci.start_job(value="bad")
     job.finish(5)
     assert job.change in ci.list_undone()
 

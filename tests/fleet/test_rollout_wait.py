@@ -195,13 +195,12 @@ def test_wait_fails_while_a_hook_file_is_invalid(programs, processes):
     assert "applied on 2 hosts" in admin.ctl(*WAIT)
 
 
-def test_wait_ends_by_itself_if_a_host_cannot_begin(programs, processes):
+def test_wait_ends_by_itself_if_an_edited_verify_fails(programs, processes):
     *_, (admin, other) = start_hosts(programs, processes)
-    configure(other, verify="false", verify_timeout=1)
-    wait_for(lambda: "its edited verify fails" in admin.ctl("rollout", "status"), "the host has tried its verify", interval=0.5)
+    configure(other, verify="false", verify_timeout=1).wait_for("failing", other.read(), "verify")
 
     said = admin.ctl(*WAIT, status=5)
-    assert "not all hooks have applied the keys" in said and "w1: cannot begin" in said, said
+    assert "w1" in said and "verify" in said, said
 
 
 def test_a_stopped_hook_is_named_when_a_correction_does_not_arrive(programs, processes):

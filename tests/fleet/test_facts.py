@@ -1,14 +1,16 @@
-"""The rollback and the turns that a hook gets without writing them, and how they spare expiring keys. Needs root."""
+"""Turns and rollbacks choose among releases, and every host keeps the newest expiring keys. Needs root."""
 
+import base64
 import json
 import os
+import shutil
 import tempfile
 import time
 from pathlib import Path
 
 import pytest
 from fixture.fleet import request
-from fixture.hooks import HookHost
+from fixture.hooks import COMMAND, HookHost
 from fixture.processes import wait_for
 from fixture.turns import open_rollout, start_daemons
 from test_reverse_proxy import Proxied
@@ -17,6 +19,7 @@ from test_reverse_proxy import Proxied
 TEMPLATE = "{{ get('/config/app/value') }}\n{{ get('/config/app/primary', 'none') }}"
 VERIFY = "echo $(cat app.conf) >>verified; ! grep -q 'wrong\\|dead' app.conf"
 IMPLIED = {"rollout": None, "on_failure": None, "verify": VERIFY, "verify_timeout": 2}
+DEFAULTS = pytest.mark.parametrize("defaults", [{}, {"rollout": {"at-once": 1}, "on_failure": "rollback"}], ids=["implied", "written"])
 
 
 @pytest.fixture(scope="module")
@@ -62,8 +65,38 @@ def list_primaries(host):
     return [name for index, name in enumerate(names) if names[index - 1 : index] != [name]]
 
 
-def test_a_bad_value_reaches_one_host_and_all_follow_a_failover_during_the_halt(rollout):
-    start(rollout)
+def start_offline(host):
+    """Start the hook as after a power cut that the cluster has not survived."""
+    online = host.etcdctl
+    host.etcdctl = [*online[:-1], f"unix://{host.folder}/no.sock"]
+    host.start()
+    host.etcdctl = online
+
+
+@pytest.fixture
+def tmpfs(rollout):
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as folder:
+        assert os.stat(folder).st_dev != os.stat(rollout.admin.folder).st_dev, "the state directory must be on a disk"
+        yield Path(folder)
+    for host in rollout.hosts:
+        forget_tmpfs(host)
+
+
+def forget_tmpfs(host):
+    """Remove what the hook keeps on a tmpfs, as a reboot does."""
+    pointer = host.state / "app.volatile"
+    if pointer.exists():
+        shutil.rmtree(json.loads(pointer.read_text()), ignore_errors=True)
+
+
+def read_state(host):
+    stored = b"".join(path.read_bytes() for path in host.state.rglob("*") if path.is_file())
+    return stored.replace(str(host.folder).encode(), b"")
+
+
+@DEFAULTS
+def test_a_bad_value_reaches_one_host_and_all_follow_a_failover_during_the_halt(rollout, defaults):
+    start(rollout, **defaults)
     rollout.admin.put("wrong")
     first, others = rollout.find_first("wrong")
     first.wait_for("rolled back", "first\nnone")
@@ -118,8 +151,9 @@ def test_the_copy_of_an_expired_key_is_pruned_during_a_halt(rollout):
     assert rollout.read()["halt"] and {host.read() for host in rollout.hosts} == {"first\nnone"}
 
 
-def test_an_expiring_key_takes_no_turn_and_is_not_rolled_back(rollout):
-    start(rollout)
+@DEFAULTS
+def test_an_expiring_key_takes_no_turn_and_is_not_rolled_back(rollout, defaults):
+    start(rollout, **defaults)
     holds = [host.flag("hold-first") for host in rollout.hosts]
     put_primary(rollout.admin, "n1")
     for host in rollout.hosts:
@@ -136,6 +170,103 @@ def test_an_expiring_key_takes_no_turn_and_is_not_rolled_back(rollout):
     for host in rollout.hosts:
         host.wait_for("up to date", "first\nn2")
         assert list_primaries(host)[-2:] == ["dead", "n2"]
+
+
+def test_expiring_keys_take_turns_if_the_hook_asks_for_that(rollout):
+    start(rollout, rollout={"expiring-keys": True})
+    put_primary(rollout.admin, "dead")
+    rollout.wait_for_halt()
+    assert sorted(host.read() for host in rollout.hosts) == ["first\ndead", "first\nnone", "first\nnone"]
+
+    put_primary(rollout.admin, "n2")
+    rollout.wait_until_applied("first\nn2")
+
+
+def test_a_ttl_over_a_permanent_key_is_rolled_back_and_can_be_corrected_with_a_ttl(rollout):
+    start(rollout)
+    put_primary(rollout.admin, "wrong", key="value")
+    first, others = rollout.find_first("wrong")
+    first.wait_for("rolled back", "first\nnone")
+
+    put_primary(rollout.admin, "n1")
+    first.wait_for("rolled back", "first\nn1")
+    for host in others:
+        host.wait_for("halted", "first\nn1")
+    assert [host.count("begins", "wrong") for host in (first, *others)] == [1, 0, 0]
+
+    put_primary(rollout.admin, "second", key="value")
+    for host in rollout.hosts:
+        host.wait_for("up to date", "second\nn1")
+
+
+def test_a_hook_with_only_a_command_rolls_back(rollout):
+    start(rollout, verify=None, verify_timeout=None)
+    rollout.admin.put("bad")
+    for host in rollout.hosts:
+        host.wait_for("rolled back", "first\nnone")
+
+
+def test_neither_a_failover_nor_a_rollback_runs_an_edited_command(rollout):
+    start(rollout)
+    for host in rollout.hosts:
+        configure(host, command="echo >>broken; false")
+    rollout.wait_for_halt()
+
+    put_primary(rollout.admin, "n1")
+    for host in rollout.hosts:
+        wait_for(lambda host=host: list_primaries(host)[-1] == "n1", f"{host.name} follows the failover")
+    assert [(host.folder / "broken").exists() for host in rollout.hosts].count(True) == 1
+    assert sorted(host.read_status()["status"] for host in rollout.hosts) == ["halted", "halted", "rolled back"]
+
+    # The correction is tried at once, although no key changes.
+    for host in rollout.hosts:
+        configure(host, command=f"echo >>corrected; {COMMAND}")
+    for host in rollout.hosts:
+        wait_for((host.folder / "corrected").exists, f"{host.name} runs the corrected command")
+        host.wait_for("up to date", "first\nn1")
+
+
+@pytest.mark.parametrize("is_online", [True, False], ids=["online", "offline"])
+def test_a_restart_during_a_rollback_brings_no_former_primary_back(rollout, is_online):
+    host = rollout.admin
+    host.put("first")
+    put_primary(host, "n1")
+    configure(host, verify_timeout=10).start().wait_for("up to date", "first\nn1")
+
+    # The failover makes the change begin again, and its command then fails.
+    host.put("wrong")
+    host.wait_for_count("serves", "wrong")
+    hold = host.flag("hold-first")
+    host.flag("fail-wrong")
+    put_primary(host, "n2")
+    host.wait_for_count("begins", "first", 2)
+    host.kill()
+    hold.unlink()
+
+    if is_online:
+        host.start()
+    else:
+        start_offline(host)
+    wait_for(lambda: host.read_progress() != "settled" and "undone" in host.read_progress(), "the rollback passes")
+    assert (host.read(), list_primaries(host)[-1]) == ("first\nn2", "n2")
+    assert list_primaries(host).count("n1") == 1
+
+
+def test_a_rollback_does_not_go_behind_a_primary_that_has_passed(rollout):
+    host = rollout.admin
+    host.put("first")
+    host.put("n1", name="primary")
+    configure(host).start().wait_for("up to date", "first\nn1")
+    put_primary(host, "n2")
+    host.wait_for("up to date", "first\nn2")
+
+    hold = host.flag("hold-bad")
+    host.put("bad")
+    host.wait_for_count("begins", "bad")
+    host.put("n2", name="primary")
+    hold.unlink()
+    host.wait_for("rolled back", "first\nn2")
+    assert list_primaries(host) == ["n1", "n2"]
 
 
 def test_a_rollback_brings_no_older_expiring_value_back(rollout):
@@ -267,7 +398,7 @@ def test_the_other_choices_give_all_hosts_the_value_at_once_and_keep_it(rollout)
     assert rollout.list_registered() == []
 
 
-def test_a_hook_that_gains_implied_turns_does_not_repeat_its_rolled_back_change(rollout):
+def test_a_hook_that_gains_turns_does_not_repeat_its_rolled_back_change(rollout):
     host = rollout.admin
     host.put("first")
     configure(host, rollout=False, on_failure="rollback").start().wait_for("up to date", "first\nnone")
@@ -281,22 +412,8 @@ def test_a_hook_that_gains_implied_turns_does_not_repeat_its_rolled_back_change(
     assert host.count("begins", "wrong") == 1
 
 
-def test_a_hook_that_gains_implied_turns_after_a_rollback_follows_the_next_failover(rollout):
-    host = rollout.admin
-    host.put("first")
-    configure(host, rollout=False, on_failure="rollback").start().wait_for("up to date", "first\nnone")
-    put_primary(host, "dead")
-    host.wait_for("rolled back", "first\nnone")
-    host.kill()
-
-    configure(host, on_failure="rollback").start()
-    rollout.wait_for_halt()
-    put_primary(host, "n2")
-    host.wait_for("up to date", "first\nn2")
-
-
 @pytest.mark.parametrize("has_passed", [False, True])
-def test_a_hook_that_gains_an_implied_rollback_keeps_the_files_of_its_failing_change(rollout, has_passed):
+def test_a_hook_that_gains_a_rollback_keeps_the_files_of_its_failing_change(rollout, has_passed):
     host = rollout.admin
     configure(host, rollout=False, on_failure="continue")
     if has_passed:
@@ -376,28 +493,70 @@ def test_a_restart_after_a_failover_does_not_repeat_a_rolled_back_change(rollout
     assert host.count("begins", "wrong") == 1
 
 
-def test_the_last_good_copy_of_a_file_on_a_tmpfs_stays_off_the_disk(rollout):
+@DEFAULTS
+def test_what_a_hook_writes_to_a_tmpfs_stays_off_the_disk(rollout, tmpfs, defaults):
     host = rollout.admin
-    with tempfile.TemporaryDirectory(dir="/dev/shm") as folder:
-        if os.stat(folder).st_dev == os.stat(host.folder).st_dev:
-            pytest.skip("the state directory is on the tmpfs too")
-        dest = Path(folder) / "app.conf"
-        host.file.symlink_to(dest)
+    dest = tmpfs / "app.conf"
+    host.file.symlink_to(dest)
 
-        # In base64, this value begins with c2VjcmV0.
-        host.put("secret")
-        put_primary(host, "n1")
-        configure(host, dest).start().wait_for("up to date", "secret\nn1")
-        host.put("wrong")
-        host.wait_for("rolled back", "secret\nn1")
+    # In base64, this value begins with c2VjcmV0.
+    host.put("secret")
+    put_primary(host, "secret1")
+    configure(host, dest, **defaults).start().wait_for("up to date", "secret\nsecret1")
+    host.put("wrong")
+    host.wait_for("rolled back", "secret\nsecret1")
 
-        # A reboot empties the tmpfs.
-        host.kill()
-        dest.unlink()
-        host.start().wait_for("rolled back", "secret\nn1")
+    # A reboot empties the tmpfs.
+    host.kill()
+    dest.unlink()
+    forget_tmpfs(host)
+    host.start().wait_for("rolled back", "secret\nsecret1")
+    assert b"secret" not in read_state(host) and b"c2VjcmV0" not in read_state(host)
 
-    stored = b"".join(path.read_bytes() for path in host.state.rglob("*") if path.is_file())
-    assert b"secret" not in stored.replace(str(host.folder).encode(), b"") and b"c2VjcmV0" not in stored
+
+@pytest.mark.parametrize("rollout", ["v3"], indirect=True)
+def test_a_hook_with_a_file_on_a_tmpfs_follows_a_failover_without_the_history(rollout, tmpfs):
+    host = rollout.admin
+    host.file.symlink_to(tmpfs / "app.conf")
+    host.put("first")
+    put_primary(host, "n1")
+    configure(host, tmpfs / "app.conf").start().wait_for("up to date", "first\nn1")
+    host.put("wrong")
+    host.wait_for("rolled back", "first\nn1")
+    host.kill()
+
+    host.ctl("history", "--untrack", "/config/app", "--api", "v3")
+    revision = json.loads(host.ctl("v3", "get", "/config/app/value", "-w", "json"))["header"]["revision"]
+    host.ctl("v3", "compaction", str(revision))
+    host.start()
+    put_primary(host, "n2")
+    host.wait_for("rolled back", "first\nn2")
+    host.ctl("history", "--track", "/config/app", "--api", "v3")
+
+
+@pytest.mark.parametrize("reboots", [False, True], ids=["restart", "reboot"])
+def test_a_hook_with_a_file_on_a_tmpfs_keeps_a_key_that_is_made_permanent(rollout, tmpfs, reboots):
+    host = rollout.admin
+    host.put("first")
+    put_primary(host, "n1")
+    second = {"dest": str(tmpfs / "second.conf"), "inline": "{{ get('/config/app/standby', '') }}"}
+    configure(host, files=[second]).start().wait_for("up to date", "first\nn1")
+    host.put("wrong")
+    host.wait_for("rolled back", "first\nn1")
+    host.kill()
+    if reboots:
+        (tmpfs / "second.conf").unlink()
+        forget_tmpfs(host)
+
+    host.put("n1", name="primary")
+    put_primary(host, "n3", key="standby")
+    try:
+        host.start()
+        wait_for(lambda: (tmpfs / "second.conf").exists() and (tmpfs / "second.conf").read_text() == "n3", "the host adds the standby")
+        host.wait_for("rolled back", "first\nn1")
+        assert list_primaries(host) == ["n1"]
+    finally:
+        remove_primary(host, key="standby")
 
 
 def test_hook_write_gives_the_last_passed_release_and_the_present_primary_during_a_halt(rollout):
@@ -484,11 +643,12 @@ def test_a_key_that_becomes_permanent_during_a_restart_brings_no_former_primary_
     rollout.wait_for_halt()
     runs = host.count("serves", "first")
     host.start().wait_for_count("serves", "first", runs + 1)
-    assert host.read() == "first\nnone"
+    assert host.read() == "first\nn2"
 
 
-def read_saved_release(host):
-    return json.loads((host.state / "app.release").read_text())
+def read_saved_facts(host):
+    keys = json.loads((host.state / "app.facts").read_text())["keys"]
+    return {key.removeprefix("/config/app/"): base64.b64decode(value).decode() for key, value in keys.items()}
 
 
 def test_a_permanent_key_that_expires_again_brings_no_former_primary_back(rollout):
@@ -505,7 +665,6 @@ def test_a_permanent_key_that_expires_again_brings_no_former_primary_back(rollou
         put_primary(host, "+dead", key="standby")
         wait_for(lambda: host.read() == "first\nn1+dead", "the host adds the standby")
         host.put("dead", name="primary")
-        wait_for(lambda: read_saved_release(host)["held"], "the host saves the primary")
         put_primary(host, "n2")
         wait_for(lambda: host.read() == "first\nn2+dead", "the host follows the failover")
         host.kill()
@@ -514,41 +673,39 @@ def test_a_permanent_key_that_expires_again_brings_no_former_primary_back(rollou
         host.put("dead again", name="primary")
         host.start()
         wait_for(lambda: list_primaries(host)[-1].endswith("+n3"), "the host replaces the standby")
-        assert host.read() == "first\nnone+n3"
+        assert host.read() == "first\nn2+n3"
     finally:
         remove_primary(host, key="standby")
 
 
-def test_a_failover_saves_the_keys_only_after_the_command(rollout):
+def test_a_failover_saves_its_facts_before_the_command_and_leaves_the_release_alone(rollout):
     host = rollout.admin
     host.put("first")
     put_primary(host, "n1")
     configure(host).start().wait_for("up to date", "first\nn1")
-    before = read_saved_release(host)
+    before = (host.state / "app.release").stat().st_ino
 
     hold, runs = host.flag("hold-first"), host.count("begins", "first")
     put_primary(host, "n2")
     host.wait_for_count("begins", "first", runs + 1)
-    assert read_saved_release(host) == before
+    assert read_saved_facts(host)["primary"] == "n2"
 
     hold.unlink()
-    wait_for(lambda: read_saved_release(host) != before, "the host saves the new primary")
+    host.wait_for("up to date", "first\nn2")
+    assert (host.state / "app.release").stat().st_ino == before
 
 
-def test_the_saved_keys_leave_the_disk_when_a_file_moves_to_a_tmpfs(rollout):
+def test_the_saved_keys_leave_the_disk_when_a_file_moves_to_a_tmpfs(rollout, tmpfs):
     host = rollout.admin
     host.put("first")
     put_primary(host, "n1")
     configure(host).start().wait_for("up to date", "first\nn1")
-    assert read_saved_release(host)["expiring"]
+    assert read_saved_facts(host)["primary"] == "n1"
 
-    with tempfile.TemporaryDirectory(dir="/dev/shm") as folder:
-        if os.stat(folder).st_dev == os.stat(host.state).st_dev:
-            pytest.skip("the state directory is on the tmpfs too")
-
-        host.kill()
-        configure(host, dest=Path(folder) / "app.conf").start()
-        wait_for(lambda: not (host.state / "app.release").exists(), "the saved keys are removed")
+    host.kill()
+    configure(host, dest=tmpfs / "app.conf").start()
+    wait_for(lambda: not (host.state / "app.release").exists(), "the saved release is removed")
+    wait_for(lambda: read_saved_facts(host)["primary"] == "", "the saved facts lose their values")
 
 
 def send_step(rollout, hook, step):
@@ -596,17 +753,16 @@ def test_a_hook_that_is_refused_at_its_restart_waits_for_the_end_of_a_halt(rollo
     host.wait_for("up to date", "second\nnone")
 
 
-def test_a_host_without_a_daemon_takes_no_turns_and_says_so(programs, processes):
+@DEFAULTS
+def test_a_host_without_a_daemon_takes_no_turns_and_says_so(programs, processes, defaults):
     # The member takes a forwarded request for one from another host.
     proxied = Proxied(programs, processes, "proxy_set_header X-Forwarded-For 10.0.0.9; proxy_buffering off; proxy_http_version 1.1;")
     host = HookHost(programs, processes, "client", proxied.endpoints)
     host.etcdctl += proxied.trust
     host.put("first")
-    configure(host).start().wait_for("up to date", "first\nnone")
+    configure(host, **defaults).start().wait_for("up to date", "first\nnone")
     wait_for(lambda: "takes no turns" in host.hook("status"), "the status says so")
+    assert "takes no turns" in host.hook("check", "--dir", host.hook_file.parent)
 
     host.put("wrong")
     host.wait_for("rolled back", "first\nnone")
-
-    configure(host, rollout={"at-once": 1})
-    assert "`rollout` needs" in host.hook("check", "--dir", host.hook_file.parent, status=1)

@@ -26,7 +26,7 @@ const ABOUT: &str = "Write the files of hooks once and exit, as for ExecStartPre
 
 const DETAILS: &str = "\
 It runs the checks, and leaves the command to the hook service. While that service runs, it only waits until the files \
-exist. For a hook with rollout or on-failure: rollback, it writes the first files and restores lost ones, but changes none.
+exist. For a service of a site, it writes the first files and restores lost ones, but changes none.
 
 Exits with 0 if the files are in place, with 1 if a template or a check fails, and with 5 if the files are still missing \
 after --wait.";

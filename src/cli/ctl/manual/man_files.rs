@@ -221,12 +221,12 @@ fn hooks() -> String {
              server, all keys are read and the command runs for the differences, with the action set or delete.",
             "A hook with templates keeps files in sync with the keys instead: after a quiet period (wait), it \
              renders all templates, checks the new files, replaces the old ones, and runs its command once; it does \
-             nothing if no byte has changed. After a failure it retries until it succeeds. With once: true and no \
+             nothing if no byte has changed. With once: true and no \
              templates, only the command runs.",
-            "With verify, a change has succeeded only once that command passes. With on-failure: rollback, a failure \
+            "With verify, a change has succeeded only once that command passes. Unless on-failure says otherwise, a failure \
              restores the last files that passed and runs the command again. The state that failed is not tried again \
              until a key change alters the rendered files, or until etcdctl-hook-retry(1).",
-            "With rollout, the hosts whose hooks have the same name and key take turns, and the first failure halts that \
+            "With turns, the hosts whose hooks have the same name and key change one after another, and the first failure halts that \
              state for the others; see etcdctl-rollout(1) and etcdctl-restart(1).",
             "Each hook is a YAML file. etcdctl-hook-check(1) checks hooks, etcdctl-hook-run(1) runs them; \
              etcd-hooks.service runs all hooks of the host, and etcd-hook@NAME.service a single one.",

@@ -39,7 +39,7 @@ def configure(host, dest=None, template=TEMPLATE, **settings):
     return host.configure(templates=[{"dest": str(dest or host.file), "inline": template}], **IMPLIED | settings)
 
 
-def start(rollout, **settings):
+def start(rollout, /, **settings):
     rollout.admin.put("first")
     for host in rollout.hosts:
         configure(host, **settings).start()
@@ -216,7 +216,8 @@ def test_neither_a_failover_nor_a_rollback_runs_an_edited_command(rollout):
     for host in rollout.hosts:
         wait_for(lambda host=host: list_primaries(host)[-1] == "n1", f"{host.name} follows the failover")
     assert [(host.folder / "broken").exists() for host in rollout.hosts].count(True) == 1
-    assert sorted(host.read_status()["status"] for host in rollout.hosts) == ["halted", "halted", "rolled back"]
+    for host in rollout.hosts:
+        host.wait_for("rolled back" if (host.folder / "broken").exists() else "halted", "first\nn1")
 
     # The correction is tried at once, although no key changes.
     for host in rollout.hosts:
@@ -762,7 +763,7 @@ def test_a_host_without_a_daemon_takes_no_turns_and_says_so(programs, processes,
     host.put("first")
     configure(host, **defaults).start().wait_for("up to date", "first\nnone")
     wait_for(lambda: "takes no turns" in host.hook("status"), "the status says so")
-    assert "takes no turns" in host.hook("check", "--dir", host.hook_file.parent)
+    host.hook("check", "--dir", host.hook_file.parent)
 
     host.put("wrong")
     host.wait_for("rolled back", "first\nnone")

@@ -20,6 +20,9 @@ pub(crate) struct KnownKeys {
     /// The digests of the release that this process has last saved or read.
     saved: Option<InputDigests>,
     pub(super) facts: KnownFacts,
+    /// The digest of the facts that this process has last saved. An earlier one may have saved them
+    /// on the disk, before the hook had a file on a tmpfs.
+    saved_facts: String,
 }
 
 /// The keys that must be saved before the files are replaced.
@@ -35,6 +38,7 @@ impl KnownKeys {
             passed: None,
             saved: None,
             facts: facts::load(plan, record),
+            saved_facts: String::new(),
         }
     }
 
@@ -158,7 +162,9 @@ impl Applier {
         };
 
         let digest = facts.to_digest();
-        let facts = (digest != self.record.facts).then(|| facts.clone());
+        let is_saved = digest == self.record.facts && digest == self.keys.saved_facts;
+        let facts = (!is_saved).then(|| facts.clone());
+        self.keys.saved_facts.clone_from(&digest);
         self.record.facts = digest;
         self.record.ledger.note_install(&beside);
         self.keys.facts.note_install();

@@ -400,8 +400,10 @@ impl Executor {
         };
         self.applier.runner.output.learn_secrets(&prepared.secrets);
 
+        // A refresh may have passed with the same files, but not with the edited commands.
+        let passed = self.find_intact().and_then(|passed| passed.digest.as_ref());
         let has_passed =
-            self.find_intact().and_then(|passed| passed.digest.as_ref()) == Some(&prepared.digest);
+            passed == Some(&prepared.digest) && !self.applier.plan.is_untried(&self.applier.record);
         let mut comparison = if self.applier.plan.is_guarded() {
             self.applier.compare(&prepared).await
         } else {

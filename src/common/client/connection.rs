@@ -11,6 +11,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use oxetcd_base::cluster::Address;
 use oxetcd_base::util::mutex::lock;
+use oxetcd_fleet::change_header::{CHANGE_HEADER, ChangeHeader};
 use oxetcd_fleet::history::CLAIM_HEADER;
 use oxetcd_fleet::report::SHOW_OUTPUT_HEADER;
 use oxetcd_system::net::http::{AS_HOST, Connection, OWN_AGENT, SendError};
@@ -55,6 +56,14 @@ impl Client {
     /// Asks for the output of commands also where it may quote a secret.
     pub fn with_secret_output(mut self) -> Self {
         self.transport.asks_for_output = true;
+        self
+    }
+
+    /// Makes each write of keys a change with these terms.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_change_header(mut self, header: &ChangeHeader) -> Self {
+        self.transport.change = Some(header.encode());
         self
     }
 
@@ -106,6 +115,8 @@ pub(super) struct Transport {
     pub(super) login: v3::Login,
     /// The value of [`CLAIM_HEADER`].
     pub(super) claim: Option<String>,
+    /// The value of [`CHANGE_HEADER`].
+    pub(super) change: Option<String>,
     /// Whether requests have [`SHOW_OUTPUT_HEADER`].
     asks_for_output: bool,
     /// Whether requests have the header [`AS_HOST`].
@@ -131,6 +142,7 @@ impl Transport {
             channels: v3::Channels::default(),
             message_limits: MessageLimits::default(),
             claim: None,
+            change: None,
             asks_for_output: false,
             acts_as_host: false,
             fallback: Mutex::default(),
@@ -336,6 +348,9 @@ impl Transport {
         }
         if let Some(claim) = self.claim.as_ref().filter(|_| !request.method.is_safe()) {
             message = message.header(CLAIM_HEADER, claim);
+        }
+        if let Some(change) = self.change.as_ref().filter(|_| !request.method.is_safe()) {
+            message = message.header(CHANGE_HEADER, change);
         }
         if self.asks_as_host(member) {
             message = message.header(AS_HOST.0, AS_HOST.1);

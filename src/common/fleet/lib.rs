@@ -7,6 +7,7 @@
 //! - `fallback`: the way to the members while a host's daemon is down.
 //! - `services`: the view of the services.
 //! - `history`: past changes of keys, and atomic writes of several keys.
+//! - `change_header`: makes an ordinary write a change.
 //! - `site`, `site_names`: the assignments of a site, and the names that its author knows.
 //! - `compiled_hook`: what hosts and members both read from the hook of a site's service.
 //! - `hook_keys`, `hook_source`: hooks that are stored in keys.
@@ -17,6 +18,7 @@
 //! - `migrate`: the failures and the records that earlier releases have stored.
 
 pub mod change_details;
+pub mod change_header;
 pub mod compiled_hook;
 pub mod contact;
 pub mod copies;

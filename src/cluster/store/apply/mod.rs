@@ -67,7 +67,7 @@ impl Store {
         if !self.begin_entry(entry.stamp, entry.id) {
             return Ok(None);
         }
-        if self.is_tracked_command(&entry.command) {
+        if self.is_tracked_command(&entry.command) || self.find_note(author).is_some() {
             return self.apply_tracked_command(entry, author, events);
         }
         self.apply_command(&entry.command, events)

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use oxetcd_base::access::{Author, Principal};
+use oxetcd_base::access::{Author, Principal, WriteNote};
 use oxetcd_base::api::Api;
 use oxetcd_fleet::change_details::{EventEnd, EventStatus, Omission, OmissionCause, WatchedKey};
 use oxetcd_fleet::history::{
@@ -50,6 +50,9 @@ pub fn encode_authored(author: &Author, body: &[u8]) -> Bytes {
     if body.first() != Some(&kind::AUTHORED) {
         out.push(kind::AUTHORED);
         put_author(&mut out, author);
+        if let Some(note) = &author.note {
+            put_note(&mut out, note);
+        }
     }
     out.extend_from_slice(body);
     out.into()
@@ -58,7 +61,11 @@ pub fn encode_authored(author: &Author, body: &[u8]) -> Bytes {
 /// Splits the output of [`encode_authored`] into the author and the command's body. Returns `None` for any other input.
 pub fn split_authored(body: &[u8]) -> Option<(Author, &[u8])> {
     let mut reader = Reader::new(body.strip_prefix(&[kind::AUTHORED])?);
-    let author = read_author(&mut reader).ok()?;
+    let mut author = read_author(&mut reader).ok()?;
+    if body.get(body.len() - reader.left()) == Some(&kind::NOTE) {
+        author.note = Some(Box::new(read_note(&mut reader).ok()?));
+    }
+
     let rest = &body[body.len() - reader.left()..];
     (rest.first() != Some(&kind::AUTHORED)).then_some((author, rest))
 }
@@ -491,6 +498,25 @@ fn read_author(reader: &mut Reader<'_>) -> Result<Author, Malformed> {
         time: reader.number()?,
         by: read_text(reader)?,
         claim: read_text(reader)?,
+        note: None,
+    })
+}
+
+fn put_note(out: &mut Vec<u8>, note: &WriteNote) {
+    out.push(kind::NOTE);
+    put_bytes(out, note.message.as_bytes());
+    out.extend([note.is_awaited, note.undo_as.is_some()].map(u8::from));
+    if let Some(caller) = &note.undo_as {
+        put_caller(out, caller);
+    }
+}
+
+fn read_note(reader: &mut Reader<'_>) -> Result<WriteNote, Malformed> {
+    reader.byte()?;
+    Ok(WriteNote {
+        message: read_text(reader)?,
+        is_awaited: reader.flag()?,
+        undo_as: reader.flag()?.then(|| caller(reader)).transpose()?,
     })
 }
 

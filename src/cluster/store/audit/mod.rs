@@ -12,6 +12,7 @@
 //! - `reach`: deciding whether an ordinary write may change a recorded key.
 //! - `writes`, `administration`: recording ordinary writes and administrative actions.
 //! - `event_statuses`: adding the results of event hooks to a record.
+//! - `notes`: the ordinary writes that a caller makes changes.
 //! - `command`: the apply and undo commands.
 //! - `entries`, `edits`, `uploads`: logging only what an apply changes, in entries of bounded size.
 //! - `plan`, `undo`: computing and checking the diff of an apply, and of an undo.
@@ -38,6 +39,7 @@ mod hook_keys;
 mod image;
 mod keys;
 mod log;
+mod notes;
 mod order;
 mod plan;
 mod prefixes;

@@ -2,6 +2,7 @@
 
 mod changes;
 mod entries;
+mod notes;
 mod proofs;
 mod retention;
 mod secrets;
@@ -91,6 +92,7 @@ impl Site {
             time: 86_400,
             by: "ci".to_owned(),
             claim: "ann".to_owned(),
+            note: None,
         };
         self.send_without_author(codec::encode_authored(&author, body));
     }

@@ -38,6 +38,8 @@ impl Store {
             return Err(self.rules_changed_error());
         }
 
+        let is_noted = self.find_note(author).is_some();
+
         // Save the old state, so that the audit record can show what changed.
         let old_node = command.path().and_then(|path| self.tree.get(path)).cloned();
         let is_single =
@@ -65,7 +67,7 @@ impl Store {
                 .get(directory)
                 .is_some_and(|node| node.deadline.is_some())
         {
-            let record = self.describe_directory_ttl(directory);
+            let record = self.describe_directory_ttl(directory, is_noted);
             self.append_write(record, since, author, entry.id);
             return Ok(outcome);
         }
@@ -76,7 +78,7 @@ impl Store {
         let mut paths: Vec<&Path> = (changed.chain(command.path()))
             .filter(|path| !reserved::is_internal(path))
             .collect();
-        self.select_keys(Api::V2, &mut paths, |path| path.text().as_bytes());
+        self.select_keys(Api::V2, &mut paths, is_noted, |path| path.text().as_bytes());
 
         let written = paths.iter().map(|&path| {
             let before = (earlier.as_ref()).map_or(old_node.as_ref(), |nodes| nodes.get(path));
@@ -96,7 +98,8 @@ impl Store {
         } else {
             "write"
         };
-        let mut record = self.settle_write(Api::V2, action, written, find_authorship(command));
+        let mut record =
+            self.settle_write(Api::V2, action, written, find_authorship(command), is_noted);
         record.created_directory = created_directory;
 
         if let Some(nodes) = &earlier
@@ -118,11 +121,11 @@ impl Store {
     /// will expire with the directory, if the audit log records them.
     ///
     /// The record is made now rather than at expiry, so that it can name the user who set the TTL.
-    fn describe_directory_ttl(&self, directory: &Path) -> AuditRecord {
+    fn describe_directory_ttl(&self, directory: &Path, is_noted: bool) -> AuditRecord {
         let recorded = self.audit.recorded(Api::V2);
         let below = self.tree.below(directory);
         let mut diffs = below.iter().filter_map(|path| {
-            if !recorded.contains(path.text().as_bytes()) {
+            if !is_noted && !recorded.contains(path.text().as_bytes()) {
                 return None;
             }
 
@@ -132,7 +135,7 @@ impl Store {
                 ..before.clone()
             };
             let mut diff = compare(path.text().into(), Some(before), Some(after))?;
-            diff.is_restricted = !recorded.tracked.contains(&diff.key);
+            diff.is_restricted = !is_noted && !recorded.tracked.contains(&diff.key);
             Some(diff)
         });
 
@@ -155,13 +158,14 @@ impl Store {
             return Err(mvcc::Error::PermissionDenied);
         }
 
+        let is_noted = self.find_note(author).is_some();
         let earlier = self.keyspace().revision();
         let reply = self.execute_v3(operation)?;
 
         let keyspace = self.keyspace();
         let changed = keyspace.list_changes_at(earlier + 1).iter();
         let mut keys = Vec::from_iter(changed.map(|version| &version.key));
-        self.select_keys(Api::V3, &mut keys, |key| key);
+        self.select_keys(Api::V3, &mut keys, is_noted, |key| key);
 
         let written = keys.into_iter().map(|key| {
             let [before, after] = [earlier, earlier + 1]
@@ -179,15 +183,21 @@ impl Store {
         } else {
             Authorship::ChangedValues
         };
-        let record = self.settle_write(Api::V3, "write", written, authorship);
+        let record = self.settle_write(Api::V3, "write", written, authorship, is_noted);
         self.append_write(record, earlier.unsigned_abs(), author, id);
         Ok(reply)
     }
 
     /// Reduces the keys that a write has touched to those that belong in its record, and sorts them.
-    fn select_keys<K: ?Sized>(&self, api: Api, keys: &mut Vec<&K>, name: impl Fn(&K) -> &[u8]) {
+    fn select_keys<K: ?Sized>(
+        &self,
+        api: Api,
+        keys: &mut Vec<&K>,
+        is_noted: bool,
+        name: impl Fn(&K) -> &[u8],
+    ) {
         let recorded = self.audit.recorded(api);
-        let is_recorded = |key: &&K| recorded.contains(name(key));
+        let is_recorded = |key: &&K| is_noted || recorded.contains(name(key));
         if !(self.follows(Rule::WritesAreRecordedWhole) && keys.iter().any(is_recorded)) {
             keys.retain(is_recorded);
         }
@@ -204,6 +214,7 @@ impl Store {
         action: &str,
         written: Vec<WrittenKey>,
         authorship: Authorship,
+        is_noted: bool,
     ) -> AuditRecord {
         // Record authorship, because hosts run a hook that is defined in a key only if its author
         // was authenticated.
@@ -220,7 +231,7 @@ impl Store {
             }
         }
 
-        let mut omissions = self.sort_out(api, &mut diffs);
+        let mut omissions = self.sort_out(api, &mut diffs, is_noted);
         if self.follows(Rule::UndoNamesOmissions) && action != AuditRecord::EXPIRY {
             omissions.extend(expiring, OmissionCause::Expiring);
         }
@@ -232,11 +243,11 @@ impl Store {
     }
 
     /// Removes and returns the diffs that the record of a write must not or cannot hold. Restricts
-    /// the values that nobody has asked to record.
-    fn sort_out(&self, api: Api, diffs: &mut Vec<KeyDiff>) -> Omissions {
+    /// the values that nobody has asked to record. A note asks that for all keys of its write.
+    fn sort_out(&self, api: Api, diffs: &mut Vec<KeyDiff>, is_noted: bool) -> Omissions {
         let recorded = self.audit.recorded(api);
         let mut omissions = Omissions::default();
-        if !diffs.iter().any(|diff| recorded.contains(&diff.key)) {
+        if !is_noted && !diffs.iter().any(|diff| recorded.contains(&diff.key)) {
             diffs.clear();
         }
 
@@ -244,24 +255,28 @@ impl Store {
         let is_too_large = diffs.len() > APPLY_KEYS_MAX
             || diffs.iter().map(weigh).sum::<usize>() > VALUES_BYTES_MAX;
         let left_out = diffs.extract_if(.., |diff| {
-            recorded.excludes(&diff.key) || is_too_large && !recorded.contains(&diff.key)
+            !is_noted && recorded.excludes(&diff.key)
+                || is_too_large && !recorded.contains(&diff.key)
         });
         omissions.extend(left_out.map(|diff| diff.key), OmissionCause::ValueNotKept);
 
         for diff in diffs {
-            diff.is_restricted = !recorded.tracked.contains(&diff.key);
+            diff.is_restricted = !is_noted && !recorded.tracked.contains(&diff.key);
         }
         omissions
     }
 
     fn append_write(
         &mut self,
-        record: AuditRecord,
+        mut record: AuditRecord,
         since: u64,
         author: Option<&Author>,
         id: Option<CommandId>,
     ) {
         if !record.keys.is_empty() {
+            if let Some(note) = self.find_note(author) {
+                record.add_note(note);
+            }
             let author = self.resolve_author(author, id);
             self.append_record(AuditRecord {
                 author,

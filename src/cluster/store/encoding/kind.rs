@@ -32,3 +32,5 @@ pub(crate) const RENEW_KEYS: u8 = 29;
 pub(crate) const STORE_DECISION_WITH_DELTAS: u8 = 30;
 pub(crate) const AUTHORED: u8 = 45;
 pub(crate) const HISTORY: u8 = 46;
+/// The tag of the note that may follow the author of a command.
+pub(crate) const NOTE: u8 = 47;

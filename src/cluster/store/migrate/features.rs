@@ -31,6 +31,7 @@ pub(crate) enum Feature {
     SingleKeyApplies,
     WatchedKeys,
     EventStatuses,
+    WriteNotes,
 }
 
 impl Feature {
@@ -54,7 +55,7 @@ impl Feature {
             Self::SecretKeys | Self::Sites => ClusterVersion::V7,
             Self::CaRecords | Self::DecisionDeltas | Self::LargeApplies => ClusterVersion::V8,
             Self::SingleKeyApplies => ClusterVersion::V9,
-            Self::WatchedKeys | Self::EventStatuses => ClusterVersion::V11,
+            Self::WatchedKeys | Self::EventStatuses | Self::WriteNotes => ClusterVersion::V11,
         }
     }
 }

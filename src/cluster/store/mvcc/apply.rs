@@ -40,8 +40,10 @@ impl Store {
                 return Ok(Reply::Done);
             }
 
+            let is_noted =
+                self.find_note(author).is_some() && matches!(operation, Operation::Kv(_));
             match author {
-                _ if self.is_tracked_operation(operation) => {
+                _ if is_noted || self.is_tracked_operation(operation) => {
                     self.execute_tracked_operation(operation, author, id)
                 }
                 Some(author) => (self.execute_v3(operation))

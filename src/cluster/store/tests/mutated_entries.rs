@@ -64,7 +64,7 @@ fn make_log_of_version_6() -> Vec<Bytes> {
     let author = Author {
         time: 86_400,
         by: "root".to_owned(),
-        claim: String::new(),
+        ..Author::default()
     };
     let fixture = read_fixture("6/migration-5.txt");
     let records = fixture

@@ -19,7 +19,7 @@ pub mod site_layout;
 #[cfg(test)]
 mod tests;
 
-pub use author::Author;
+pub use author::{Author, WriteNote};
 pub use caller::{Principal, Subject, hash_key};
 pub use change::{Change, Refusal};
 pub use need::Need;

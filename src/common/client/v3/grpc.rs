@@ -9,6 +9,7 @@ use hyper::{Method, Request};
 
 use oxetcd_base::cluster::Address;
 use oxetcd_base::proto::{AuthenticateRequest, MemberListRequest, WatchRequest};
+use oxetcd_fleet::change_header::CHANGE_HEADER;
 use oxetcd_fleet::history::CLAIM_HEADER;
 use oxetcd_system::net::http::AS_HOST;
 
@@ -159,6 +160,9 @@ impl Transport {
         }
         if let Some(claim) = &self.claim {
             head = head.header(CLAIM_HEADER, claim);
+        }
+        if let Some(change) = &self.change {
+            head = head.header(CHANGE_HEADER, change);
         }
         if self.asks_as_host(member) {
             head = head.header(AS_HOST.0, AS_HOST.1);

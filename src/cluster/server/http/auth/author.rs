@@ -5,7 +5,8 @@ use hyper::http::Extensions;
 use percent_encoding::percent_decode;
 
 use oxetcd_base::access::hosts::KeyId;
-use oxetcd_base::access::{Author, Principal};
+use oxetcd_base::access::{Author, Principal, WriteNote};
+use oxetcd_fleet::change_header::{CHANGE_HEADER, ChangeHeader};
 use oxetcd_fleet::history::CLAIM_HEADER;
 use oxetcd_system::net;
 
@@ -41,7 +42,25 @@ pub(in crate::http) fn describe(
         time: unix_time(),
         by: by.chars().take(NAME_MAX).collect(),
         claim: claim.unwrap_or_default().chars().take(CLAIM_MAX).collect(),
+        note: read_note(api, caller, headers),
     }
+}
+
+/// Returns whether a write asks to be a change. It then needs its author, even if the history records none of its keys.
+#[inline]
+pub(in crate::http) fn asks_for_change(headers: &HeaderMap) -> bool {
+    headers.contains_key(CHANGE_HEADER)
+}
+
+fn read_note(api: &ApiState, caller: &Principal, headers: &HeaderMap) -> Option<Box<WriteNote>> {
+    let header = headers.get(CHANGE_HEADER)?;
+    // A member of the previous release could not decode the entry.
+    if !api.service.applied().store.accepts_notes() {
+        return None;
+    }
+    Some(Box::new(
+        ChangeHeader::parse(header.as_bytes()).into_note(caller),
+    ))
 }
 
 /// Names an enrolled key. A worker chooses its own name, so that must not pass for a user's.

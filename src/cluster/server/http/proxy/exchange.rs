@@ -10,6 +10,7 @@ use hyper::{HeaderMap, Request, Uri};
 use tokio::sync::oneshot;
 use tonic::Status;
 
+use oxetcd_fleet::change_header::CHANGE_HEADER;
 use oxetcd_fleet::history::CLAIM_HEADER;
 use oxetcd_system::net::http::AS_HOST;
 
@@ -23,7 +24,8 @@ use crate::http::v3::reader::{Reader, read_status};
 use crate::http::v3::{Payload, grpc};
 
 /// The metadata that is forwarded.
-const METADATA: [&str; 7] = [
+const METADATA: [&str; 8] = [
+    CHANGE_HEADER,
     CLAIM_HEADER,
     "authorization",
     "token",

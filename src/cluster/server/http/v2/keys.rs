@@ -6,7 +6,7 @@ use std::time::Instant;
 use hyper::Request;
 use hyper::body::Incoming;
 
-use oxetcd_base::access::{Author, Principal};
+use oxetcd_base::access::Principal;
 use oxetcd_store::{Command, Path};
 
 use super::nodes::{ValueForm, WriteForm};
@@ -18,6 +18,7 @@ use crate::http::ops::observed;
 use crate::http::reply::{self, Reply};
 use crate::http::route::Route;
 use crate::http::{ApiState, Port, Source};
+use crate::service::keys::kv::WriteAuthor;
 use crate::service::{Scope, WatchRequest};
 
 /// Handles a request for `key`. Large futures are boxed, because this one is moved several times for each request.
@@ -80,7 +81,10 @@ pub(crate) async fn handle(
                         values: form,
                         omits_nodes,
                     },
-                    &author,
+                    WriteAuthor {
+                        describe: &author,
+                        asks_for_change: author::asks_for_change(headers),
+                    },
                 ))
                 .await
             }
@@ -139,7 +143,7 @@ pub(super) async fn write(
     scope: Scope,
     idempotency_key: Option<&[u8]>,
     form: WriteForm,
-    author: &(dyn Fn() -> Author + Sync),
+    author: WriteAuthor<'_>,
 ) -> Reply {
     let started = Instant::now();
     let mut reply = match api

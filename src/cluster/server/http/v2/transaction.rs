@@ -23,6 +23,7 @@ use crate::http::http1::body;
 use crate::http::reply::{self, Reply};
 use crate::http::{ApiState, Source};
 use crate::service::Scope;
+use crate::service::keys::kv::WriteAuthor;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -120,7 +121,10 @@ pub(crate) async fn handle(
         Scope::Key,
         key.as_deref(),
         form,
-        &author,
+        WriteAuthor {
+            describe: &author,
+            asks_for_change: author::asks_for_change(headers),
+        },
     )
     .await
 }

@@ -311,7 +311,7 @@ impl Session {
         Ok(match method.handler {
             Handler::Unary(run) => {
                 // Naming the caller costs time, so a write of keys is first tried without it.
-                let call = if method.is_administrative() {
+                let call = if method.is_administrative() || author::asks_for_change(&head.headers) {
                     call
                 } else {
                     match run(method, call, format, requests.single()).await {

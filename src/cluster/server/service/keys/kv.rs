@@ -21,6 +21,14 @@ pub(crate) struct Response<T> {
     pub(crate) clock: Clock,
 }
 
+/// The author of a write, who is named only if the history may record that write.
+#[derive(Clone, Copy)]
+pub(crate) struct WriteAuthor<'a> {
+    pub(crate) describe: &'a (dyn Fn() -> Author + Sync),
+    /// Whether the write is recorded even if none of its keys is tracked or watched.
+    pub(crate) asks_for_change: bool,
+}
+
 impl Service {
     /// Reads a node from this member's applied state. A directory listing omits the keys that the
     /// caller may not read.
@@ -48,15 +56,13 @@ impl Service {
 
     /// Commits a write or a transaction, and redacts the parts of the result that `caller` is not
     /// allowed to read.
-    ///
-    /// Calls `author` only if the change history tracks the command's key.
     pub(crate) async fn write(
         &self,
         caller: &Principal,
         command: &Command,
         scope: Scope,
         idempotency_key: Option<&[u8]>,
-        author: &(dyn Fn() -> Author + Sync),
+        author: WriteAuthor<'_>,
     ) -> Result<Response<Outcome>, ServiceError> {
         let mut attempt = 1;
         let mut outdated: Option<(u64, Error)> = None;
@@ -82,8 +88,8 @@ impl Service {
             }
 
             let mut encoded = codec::encode_checked(check, idempotency_key, command);
-            if is_tracked {
-                encoded = codec::encode_authored(&author(), &encoded);
+            if is_tracked || author.asks_for_change {
+                encoded = codec::encode_authored(&(author.describe)(), &encoded);
             }
             let V2Written {
                 result,

@@ -10,7 +10,7 @@
 //! - `locks`: whether a v2 lock is in use, for the contenders for the v3 lock of the same name.
 
 pub(crate) mod history;
-mod kv;
+pub(crate) mod kv;
 mod locks;
 mod renewals;
 pub(super) mod rights;

@@ -9,6 +9,7 @@ use oxetcd_store::transaction::{Comparison, Operation, Test};
 use oxetcd_store::{Command, Content, NodeView, Outcome, Path, Store, Transaction};
 
 use super::record_error::RecordError;
+use crate::service::keys::kv::WriteAuthor;
 use crate::service::{Scope, Service, ServiceError};
 
 /// The maximum number of failed compare-and-swap attempts when removing holders from the reboot
@@ -58,7 +59,10 @@ impl Service {
                     &release,
                     Scope::Key,
                     None,
-                    &find_author_or_member,
+                    WriteAuthor {
+                        describe: &find_author_or_member,
+                        asks_for_change: false,
+                    },
                 )
                 .await
             {

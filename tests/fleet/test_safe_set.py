@@ -169,7 +169,7 @@ def test_a_guarded_write_queues_and_the_timeout_limits_each_wait(programs, proce
 
     assert "still in progress" in ci.ctl("set", KEY, "slow", GUARD, "--timeout", "3", status=5)
     said = ci.ctl("set", KEY, "bad", GUARD, "--timeout", "1", status=5)
-    assert "nothing was changed" in said and "--now" not in said
+    assert "nothing was changed" in said and "--now" in said
 
     job = processes.start("job", *ci.etcdctl, "set", KEY, "bad", GUARD)
     wait_for(lambda: "waiting for change" in processes.read_log("job"), "the job queues")
@@ -189,7 +189,7 @@ def test_the_put_of_etcd_has_the_statuses_of_apply(programs, processes):
     assert json.loads(run(*put, "good", "--wait", "-w", "json"))["change"]["changed"] == 1
     assert host.read() == "good"
 
-    run(*put, "x", "--wait", "--lease", "1", status=128)
+    run(*put, "x", "--wait", "-w", "table", status=128)
     assert run(*put, "plain") == "OK\n"
 
 
@@ -199,12 +199,6 @@ def test_what_cannot_be_awaited_or_undone_is_refused_before_the_write(programs, 
     ctl = ci.member.ctl
     ctl("set", f"{PREFIX}/lock", "held", "--ttl", "600")
     changes = list_changes(ci)
-
-    excluded = ["set --ttl=5", "set --swap-with-value=first", "set --swap-with-index=1", "set --secret"]
-    excluded += [f"v3 put {flag}" for flag in ("--lease=1", "--ignore-value", "--ignore-lease", "--prev-kv", "--secret")]
-    for command in excluded:
-        for flag in GUARD, "--wait", "--message=why":
-            assert "cannot be used with" in ctl(*command.split(), KEY, flag, status=1)
 
     assert "no hook watches /unwatched" in ctl("set", "/unwatched", "x", "--wait", status=4)
     assert "the other keyspace" in ctl("v3", "put", KEY, "x", GUARD, status=4)

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use oxetcd_base::access::site_layout::{FILE_LABEL, parse_assignments_key};
 use oxetcd_base::util::plural::counted;
-use oxetcd_fleet::history::{AppliedChange, ApplyRequest, PlannedChange, WantedKeys};
+use oxetcd_fleet::history::{AppliedChange, ApplyRequest, KeyDiff, PlannedChange};
 
 use super::ChangeFlags;
 use super::awaited::{Awaited, WaitSubject, list_changed_keys, repeat_value};
@@ -16,6 +16,7 @@ use super::check::{CheckedChange, check_change};
 use super::file::{KeysFileFlags, LoadedKeys};
 use super::file_checkout::OlderCheckout;
 use super::first::check_first;
+use super::key_write::check_support;
 use super::own_host::refuse_unseen_hook;
 use super::queue::QueueWait;
 use super::write::PendingWrite;
@@ -53,8 +54,11 @@ to remove any. A scalar is stored as it is typed, \
 and a list as JSON. With --wait, it exits with 5 if a hook fails, a value of the file is reverted or the time is over, also after an undo. \
 A top-level `secret: true` acts as --no-values, and hides the values in the history too.";
 
-const TEMPORARY_KEY: &str = "the key has a TTL or a lease, which an undo could not restore, so nothing was changed: \
-     to make the key permanent, use --wait instead of --undo-on-failure";
+pub(super) const UNDO_HELP: &str = "If a host fails, restore the old values, unless another change may be the cause. \
+     Waits first for open changes of the same hooks. Implies --wait.";
+
+pub(super) const NOW_HELP: &str =
+    "Do not wait for open changes, as for a repair. An automatic undo may then be impossible.";
 
 #[derive(Parser)]
 #[command(name = "apply", about = "Apply a site, or make prefixes equal to a keys file, in one change.", after_help = FILE_HELP)]
@@ -81,15 +85,9 @@ struct ApplyFlags {
 pub(super) struct JobFlags {
     #[command(flatten)]
     pub(crate) change: ChangeFlags,
-    #[arg(
-        long,
-        help = "If a host fails, restore the old values, unless another change may be the cause. Waits first for open changes of the same hooks. Implies --wait."
-    )]
+    #[arg(long, help = UNDO_HELP)]
     pub(crate) undo_on_failure: bool,
-    #[arg(
-        long,
-        help = "Do not wait for open changes, as for a repair. An automatic undo may then be impossible."
-    )]
+    #[arg(long, help = NOW_HELP)]
     pub(crate) now: bool,
 }
 
@@ -119,7 +117,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     run_job(global, job, keys)
 }
 
-/// Applies a keys file or a single key.
+/// Applies a keys file, or the write of a command.
 pub(super) fn run_job(
     global: &GlobalOptions,
     mut flags: JobFlags,
@@ -152,6 +150,10 @@ async fn apply(
         }
     }
 
+    if keys.find_own_request().is_some() {
+        Box::pin(check_support(session)).await?;
+    }
+
     let mut queue = QueueWait::new(flags.now, limit);
     let written = loop {
         let attempt = try_write(session, flags, keys, &mut queue, report);
@@ -172,19 +174,19 @@ async fn apply(
         awaited,
     } = written?;
     let Some(awaited) = &awaited else {
-        return report.add_change("change", &change, None);
+        return report_change(keys, &change, report);
     };
 
     let wanted = &keys.wanted;
     let session = &session.with_secrecy(checked.plan.is_secret);
     let index = match wanted.keys.as_slice() {
-        [(key, value)] if is_repetition(wanted, &change, awaited) => {
+        [(key, value)] if is_repetition(keys, &change, awaited) => {
             let index = repeat_value(session, wanted.api, key, value.0.clone()).await?;
             report.add_json("change", json!(AppliedChange { index, ..change }));
             index
         }
         _ => {
-            report.add_change("change", &change, None)?;
+            report_change(keys, &change, report)?;
             change.index
         }
     };
@@ -228,8 +230,21 @@ async fn apply(
 }
 
 /// Returns whether a single key has kept its value, although the user wants its event hooks to run.
-fn is_repetition(wanted: &WantedKeys, change: &AppliedChange, awaited: &Awaited) -> bool {
-    wanted.single_key().is_some() && change.id.is_none() && awaited.events.has_hooks
+fn is_repetition(keys: &LoadedKeys<'_>, change: &AppliedChange, awaited: &Awaited) -> bool {
+    let is_left_out = keys.find_own_request().is_none() && change.id.is_none();
+    keys.wanted.single_key().is_some() && is_left_out && awaited.events.has_hooks
+}
+
+fn report_change(
+    keys: &LoadedKeys<'_>,
+    change: &AppliedChange,
+    report: &mut ChangeReport,
+) -> Result<(), Exit> {
+    if change.id.is_none() && keys.find_own_request().is_some() {
+        let text = "done; no permanent key has changed, so the history records nothing\n";
+        return report.add("change", text, json!(change));
+    }
+    report.add_change("change", change, None)
 }
 
 /// Compares the file with the keys, checks the difference, and writes it. Returns `None` if the
@@ -247,14 +262,15 @@ async fn try_write(
 
     keys.check_commit(session, &checked.plan, OlderCheckout::Refuse)
         .await?;
-    refuse_removal_from_site(&checked.plan)?;
+    if keys.is_file() {
+        refuse_removal_from_site(&checked.plan)?;
+    }
     if !keys.takes_over {
         refuse_foreign_removals(&checked.plan)?;
     }
 
-    let replaces_temporary = checked.plan.keys.iter().any(|diff| diff.was_temporary);
-    if flags.undo_on_failure && wanted.single_key().is_some() && replaces_temporary {
-        return Err(Exit::refused(TEMPORARY_KEY));
+    if flags.undo_on_failure && !keys.is_file() {
+        refuse_irreversible(&checked.plan)?;
     }
 
     if let Some(host) = &keys.first
@@ -267,6 +283,11 @@ async fn try_write(
     let mut awaited = None;
     if flags.change.wait {
         let roots = wanted.list_roots();
+        if roots.is_empty() {
+            return Err(Exit::refused(
+                "nothing was changed, because the command writes no key, and so has no hook to wait for",
+            ));
+        }
         Box::pin(refuse_unseen_hook(session, wanted.api, &roots)).await?;
         let subject = WaitSubject {
             api: wanted.api,
@@ -294,15 +315,17 @@ async fn try_write(
         expect: Some(checked.plan.state.clone()),
         message: keys.add_commit(flags.change.message.as_deref().unwrap_or_default()),
         undo_on_failure: is_guarded,
-        secret: keys.is_secret(),
+        secret: keys.is_secret() && keys.is_file(),
         first: keys.first.clone(),
         ..ApplyRequest::default()
     };
 
+    keys.mark_secrets(session).await?;
     let write = PendingWrite {
         request,
         plan: &checked.plan,
         watched: &checked.watched,
+        own_request: keys.find_own_request(),
     };
     let sent = write
         .send(session, queue, report, |error| keys.explain(error))
@@ -312,6 +335,28 @@ async fn try_write(
         checked,
         awaited,
     }))
+}
+
+/// Fails if the cluster could not undo the write of a command, because it restores only permanent values.
+fn refuse_irreversible(plan: &PlannedChange) -> Result<(), Exit> {
+    let was_permanent = |diff: &KeyDiff| diff.before.is_some() && !diff.was_temporary;
+    let is_permanent = |diff: &KeyDiff| diff.after.is_some() && !diff.is_temporary;
+    let mut diffs = plan.keys.iter();
+
+    let reason = if diffs
+        .clone()
+        .any(|diff| diff.was_temporary && is_permanent(diff))
+    {
+        "the key has a TTL or a lease, which an undo could not restore"
+    } else if !plan.keys.is_empty() && !diffs.any(|diff| was_permanent(diff) || is_permanent(diff))
+    {
+        "the write changes only keys with a TTL or a lease, which are never undone"
+    } else {
+        return Ok(());
+    };
+    Err(Exit::refused(format!(
+        "{reason}, so nothing was changed: use --wait instead of --undo-on-failure"
+    )))
 }
 
 /// Fails if a keys file would remove what a site has applied, because the hosts would then retire those services.

@@ -19,6 +19,7 @@ use oxetcd_system::host::stderr;
 
 use super::checkout::ALLOW_OLDER_HELP;
 use super::file_checkout::{FileCheckout, OlderCheckout};
+use super::key_write::{KeyWrite, WriteRequest};
 use crate::frame::mode::Mode;
 use crate::frame::session::Session;
 use crate::frame::terminal::diff::{DiffValues, format_key_diff, to_safe_line};
@@ -42,8 +43,9 @@ pub(super) struct KeysFileFlags {
 }
 
 pub(super) struct LoadedKeys<'a> {
-    /// The origin of the keys, unless the command line has given a single key.
+    /// The origin of the keys, unless a command has given them.
     source: Option<SourceFile<'a>>,
+    command: Option<CommandWrite<'a>>,
     pub(crate) wanted: WantedKeys,
     /// Whether the user lets the file remove keys from prefixes that it does not own yet.
     pub(super) takes_over: bool,
@@ -51,6 +53,14 @@ pub(super) struct LoadedKeys<'a> {
     pub(super) allows_open: bool,
     /// The host that tries the change first.
     pub(super) first: Option<String>,
+}
+
+/// The write of a command such as `set` or `rm`.
+#[derive(Clone, Copy)]
+struct CommandWrite<'a> {
+    write: &'a KeyWrite<'a>,
+    /// Whether the command has `--secret`.
+    is_secret: bool,
 }
 
 struct SourceFile<'a> {
@@ -85,6 +95,7 @@ impl KeysFileFlags {
 
         Ok(LoadedKeys {
             wanted: file.to_wanted(),
+            command: None,
             source: Some(SourceFile {
                 flags: self,
                 checkout: FileCheckout::read(&file)?,
@@ -97,10 +108,11 @@ impl KeysFileFlags {
     }
 }
 
-impl LoadedKeys<'_> {
-    pub(super) fn without_file(wanted: WantedKeys) -> Self {
+impl<'a> LoadedKeys<'a> {
+    pub(super) fn of_command(wanted: WantedKeys, write: &'a KeyWrite<'a>, is_secret: bool) -> Self {
         Self {
             source: None,
+            command: Some(CommandWrite { write, is_secret }),
             wanted,
             takes_over: false,
             allows_open: false,
@@ -108,8 +120,27 @@ impl LoadedKeys<'_> {
         }
     }
 
+    pub(super) fn is_file(&self) -> bool {
+        self.source.is_some()
+    }
+
+    /// Returns the request that is sent in place of an apply.
+    pub(super) fn find_own_request(&self) -> Option<&'a dyn WriteRequest> {
+        self.command?.write.request
+    }
+
+    /// Returns whether the change marks its keys as secret.
     pub(super) fn is_secret(&self) -> bool {
         self.has_source_with(|source| source.file.is_secret)
+            || self.command.is_some_and(|command| command.is_secret)
+    }
+
+    /// Marks the keys of a command with `--secret`. The apply of a keys file marks its prefixes by itself.
+    pub(super) async fn mark_secrets(&self, session: &Session) -> Result<(), Exit> {
+        match self.command {
+            Some(command) if command.is_secret => command.write.mark_secrets(session).await,
+            Some(_) | None => Ok(()),
+        }
     }
 
     pub(super) fn hides_values(&self) -> bool {
@@ -178,10 +209,13 @@ impl LoadedKeys<'_> {
     ) -> Result<(PlannedChange, Vec<HookGroup>), Exit> {
         // Compare the keys before making any other request. `compare` retries during a leader
         // election, and gives the clearest error if the cluster refuses the change.
-        let mut plan = self
-            .compare(session)
-            .await
-            .map_err(|error| self.explain(error))?;
+        let own_request = self.command.zip(self.find_own_request());
+        let mut plan = match own_request {
+            Some((command, request)) => {
+                Box::pin(command.write.plan(session, request, &mut self.wanted)).await?
+            }
+            None => (self.compare(session).await).map_err(|error| self.explain(error))?,
+        };
 
         let mut groups = session.client.fetch_hook_groups().await?;
         groups.retain(|group| group.api == self.wanted.api);
@@ -189,7 +223,7 @@ impl LoadedKeys<'_> {
         // If the file defines hooks, compute the plan again. With `hook_prefixes` set, the plan can
         // also rewrite unchanged hook definitions, to give them the authenticated author that hosts
         // require.
-        if !self.wanted.hook_prefixes.is_empty() {
+        if !self.wanted.hook_prefixes.is_empty() && own_request.is_none() {
             plan = self
                 .compare(session)
                 .await

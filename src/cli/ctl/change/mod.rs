@@ -1,7 +1,7 @@
 //! Commands that change the configuration: `apply`, `diff` and `undo` make, preview and revert a change, `history` lists
 //! the changes, and `rollout` steers them over the hosts.
 //!
-//! `review` checks a change before it is written, and `awaited` finds its hooks. `single_key` has the flags with which `set` and `put` apply one key.
+//! `review` checks a change before it is written, and `awaited` finds its hooks. `key_write` makes the write of another command a change.
 
 pub(super) mod apply;
 mod awaited;
@@ -14,13 +14,13 @@ pub(crate) mod first;
 pub(super) mod history;
 mod hook_changes;
 mod hook_keys;
+pub(super) mod key_write;
 pub(crate) mod own_host;
 mod queue;
 mod record_details;
 mod revert;
 pub(super) mod review;
 pub(super) mod rollout;
-pub(super) mod single_key;
 mod site_history;
 mod site_undo;
 pub(super) mod undo;

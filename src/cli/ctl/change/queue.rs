@@ -111,11 +111,6 @@ impl QueueWait {
                 prefixes: wanted.list_roots(),
             }),
         };
-        // `set` and `put` have no `--now`.
-        let bypass = match wanted.single_key() {
-            Some(_) => "--wait instead of --undo-on-failure",
-            None => "--now",
-        };
         let mut deadline = self.deadline();
         let mut has_waited = false;
 
@@ -151,15 +146,13 @@ impl QueueWait {
             }
             for change in &blocking {
                 if !self.awaited.contains_key(&change.id) {
-                    print_progress(session, &describe_wait(change, bypass));
+                    print_progress(session, &describe_wait(change));
                 }
             }
             if let Some(write) = queue.unrecorded_write {
                 if self.unrecorded_write.is_none() {
-                    let line = format!(
-                        "waiting for an earlier write, which the hooks are still applying ({bypass} skips the queue)"
-                    );
-                    print_progress(session, &line);
+                    let line = "waiting for an earlier write, which the hooks are still applying (--now skips the queue)";
+                    print_progress(session, line);
                 }
                 if self.note_unrecorded_wait(write) {
                     deadline.note_progress();
@@ -173,7 +166,7 @@ impl QueueWait {
             if deadline.remaining().is_zero() {
                 return Err(Exit::incomplete(format!(
                     "{obstacle}, which is ahead in the queue, is {}; see etcdctl rollout status\n\
-                     nothing was changed; repeat the command, or skip the queue with {bypass}",
+                     nothing was changed; repeat the command, or skip the queue with --now",
                     deadline.describe()
                 )));
             }
@@ -303,14 +296,12 @@ fn list_affected_keys(
     changed.chain(watched.iter().cloned()).collect()
 }
 
-fn describe_wait(change: &OpenChange, bypass: &str) -> String {
+fn describe_wait(change: &OpenChange) -> String {
     let id = change.id;
     match change.undoes {
         Some(undone) => format!("waiting for change {id}, the undo of change {undone}"),
         None => {
-            format!(
-                "waiting for change {id}, which is still in progress ({bypass} skips the queue)"
-            )
+            format!("waiting for change {id}, which is still in progress (--now skips the queue)")
         }
     }
 }

@@ -3,6 +3,7 @@
 use oxetcd_client::HistoryError;
 use oxetcd_fleet::history::{AppliedChange, ApplyRequest, ChangeRefusal, PlannedChange};
 
+use super::key_write::{WriteRequest, send_as_change};
 use super::queue::QueueWait;
 use crate::Exit;
 use crate::frame::session::Session;
@@ -18,6 +19,8 @@ pub(crate) struct PendingWrite<'a> {
     pub(crate) plan: &'a PlannedChange,
     /// The keys, besides the changed ones, whose open changes go first.
     pub(crate) watched: &'a [String],
+    /// The request of a command, which is sent in place of an apply.
+    pub(crate) own_request: Option<&'a dyn WriteRequest>,
 }
 
 impl PendingWrite<'_> {
@@ -34,6 +37,7 @@ impl PendingWrite<'_> {
             mut request,
             plan,
             watched,
+            own_request,
         } = self;
         let is_guarded = request.undo_on_failure;
         // A keys file that does not queue fails instead, because it would remove a key that another writer has just added.
@@ -66,7 +70,13 @@ impl PendingWrite<'_> {
             if !plan.keys.is_empty() {
                 set_pending(Some(PendingWork::Write));
             }
-            let sent = session.client.apply_keys(&request).await;
+            let sent = match own_request {
+                Some(own) => {
+                    let sent = Box::pin(send_as_change(session, own, &request)).await;
+                    Ok(sent.inspect_err(|_| set_pending(None))?)
+                }
+                None => session.client.apply_keys(&request).await,
+            };
             let id = sent.as_ref().ok().and_then(|change| change.id);
             if queue.is_revert() {
                 set_pending(id.map(PendingWork::Revert));

@@ -111,12 +111,6 @@ fn value() -> Arg {
     .value_parser(ValueParser::os_string())
 }
 
-/// Returns the switch for a value that must not be shown.
-pub(crate) fn secret() -> Arg {
-    let help = "Read the value from stdin or a hidden prompt, drop its final newline, and do not print it.";
-    switch("secret", help).conflicts_with("value")
-}
-
 /// A command to run, after `--`.
 pub(crate) fn command() -> Arg {
     positional("command", "COMMAND", "Command to run, with its arguments.")
@@ -126,14 +120,8 @@ pub(crate) fn command() -> Arg {
 }
 
 /// The arguments of a command that writes a file.
-pub(crate) fn writing(key: &'static str) -> [Arg; 5] {
-    [
-        self::key(key),
-        value(),
-        ttl(),
-        secret(),
-        super::open_cluster::flag(),
-    ]
+pub(crate) fn writing(key: &'static str) -> [Arg; 3] {
+    [self::key(key), value(), ttl()]
 }
 
 /// The key.

@@ -12,6 +12,7 @@ use clap::{Arg, ArgAction, ArgMatches, ValueHint};
 
 use oxetcd_base::cluster::Address;
 use oxetcd_client::v3::MessageLimits;
+use oxetcd_fleet::change_header::ChangeHeader;
 use oxetcd_fleet::masking::Secrets;
 use oxetcd_system::net::tls::Connector;
 
@@ -51,6 +52,8 @@ pub(crate) struct GlobalOptions {
     pub(crate) hides_values: bool,
     /// Whether the command has `--show-output`.
     pub(crate) shows_output: bool,
+    /// The terms with which each write of keys is a change.
+    pub(crate) change_header: Option<ChangeHeader>,
     /// The secrets that this command masks in the output of hooks.
     pub(crate) masked: Arc<Secrets>,
     /// Whether the client fetches the cluster's member list before its first request.
@@ -278,6 +281,7 @@ impl GlobalOptions {
             debug: false,
             hides_values: false,
             shows_output: false,
+            change_header: None,
             masked: Arc::default(),
             sync: true,
             is_patient: false,
@@ -400,6 +404,7 @@ impl GlobalOptions {
             debug: matches.get_flag("debug"),
             hides_values: false,
             shows_output: matches!(matches.try_get_one(SHOW_OUTPUT), Ok(Some(&true))),
+            change_header: None,
             masked: Arc::default(),
             sync: !config.no_sync,
             is_patient: policy.is_patient,

@@ -14,6 +14,7 @@ use oxetcd_client::v3::is_etcd_3;
 use oxetcd_client::{
     Answer, Body, Cause, Client, Credentials, Error, Event, Refusal, Request, SecretMarks, Step,
 };
+use oxetcd_fleet::change_header::ChangeHeader;
 use oxetcd_fleet::masking::Secrets;
 use oxetcd_system::host::stderr;
 use oxetcd_system::net::explain::TlsError;
@@ -254,6 +255,15 @@ impl Session {
         session
     }
 
+    /// Returns a session whose writes of keys are changes with these terms.
+    pub(crate) fn with_change_header(&self, header: ChangeHeader) -> Self {
+        let mut session = self.clone();
+        session.global.change_header = Some(header);
+        let client = session.client_of(self.client.members());
+        session.client = Arc::new(client.with_patience(self.global.is_patient));
+        session
+    }
+
     /// Returns this session, which also masks `secrets` in the output of hooks. The members forget
     /// a secret once it is replaced.
     pub(crate) fn with_masking(&self, secrets: Secrets) -> Self {
@@ -353,16 +363,6 @@ impl Session {
         let event = answer.event()?;
         Ok((answer, event))
     }
-
-    /// Send a request about a directory, and print the response.
-    ///
-    /// # Errors
-    ///
-    /// The errors of [`Session::send`]; stdout cannot be written.
-    pub(crate) async fn print_directory(&self, request: &Request) -> Result<(), Exit> {
-        let (answer, _) = self.send(request).await?;
-        Ok(self.output.print_directory(&answer)?)
-    }
 }
 
 /// A client of `members`, configured by the flags.
@@ -383,6 +383,9 @@ pub(crate) fn client(global: &GlobalOptions, members: Vec<Address>) -> Client {
     }
     if let Ok(name) = std::env::var("SUDO_USER") {
         client = client.with_claim(&name);
+    }
+    if let Some(header) = &global.change_header {
+        client = client.with_change_header(header);
     }
     if global.shows_output {
         client = client.with_secret_output();

@@ -200,6 +200,7 @@ impl<'a> SiteJob<'a> {
             plan: &comparison.difference,
             // Queue behind all changes of the site, because the plan assumes that hosts have its stored version.
             watched: &comparison.wanted.prefixes,
+            own_request: None,
         };
 
         let sent = write

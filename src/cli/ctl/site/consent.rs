@@ -1,7 +1,6 @@
 //! Checks that the operator has agreed to what an apply would do.
 
-use std::fs::File;
-use std::io::{self, BufRead, BufReader, IsTerminal, Write};
+use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
@@ -14,6 +13,7 @@ use super::comparison::Comparison;
 use super::print::format_plan;
 use crate::change::first::refuse_first;
 use crate::frame::session::Session;
+use crate::frame::terminal::question::confirm;
 use crate::wait::progress::print_progress;
 use crate::{Exit, Output};
 
@@ -120,27 +120,4 @@ pub(super) async fn ask(site: &str, comparison: &Comparison, output: Output) -> 
     Err(Exit::refused(
         "the plan was declined, so nothing was changed",
     ))
-}
-
-/// Asks a question on the terminal, and returns whether the reply is yes. Fails without a terminal.
-pub(super) async fn confirm(question: String) -> Result<bool, Exit> {
-    // Ask on another thread, so that the connections to the cluster are served meanwhile.
-    let asked = tokio::task::spawn_blocking(move || read_reply(&question)).await;
-    let reply = asked
-        .unwrap_or_else(|error| Err(io::Error::other(error)))
-        .map_err(|error| {
-            Exit::refused(format!("cannot ask on the terminal: {error}; pass --yes"))
-        })?;
-
-    Ok(matches!(reply.trim().to_lowercase().as_str(), "y" | "yes"))
-}
-
-/// Asks on the controlling terminal, because stdin may carry the secrets.
-fn read_reply(question: &str) -> io::Result<String> {
-    let mut terminal = File::options().read(true).write(true).open("/dev/tty")?;
-    terminal.write_all(question.as_bytes())?;
-
-    let mut reply = String::new();
-    BufReader::new(terminal).read_line(&mut reply)?;
-    Ok(reply)
 }

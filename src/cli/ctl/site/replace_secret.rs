@@ -17,7 +17,6 @@ use oxetcd_lifecycle::membership::replacement::{CurrentSecret, NextSecret};
 use oxetcd_site::{Header, read_name_and_members};
 use oxetcd_system::host::stderr;
 
-use super::consent;
 use super::credentials::{Credentials, derive_ca};
 use super::holder::{Holder, Standing, explain_refusal};
 use super::locate::require_site;
@@ -27,6 +26,7 @@ use crate::cluster::security::token::read_secret;
 use crate::cluster::security::{host_add, host_api};
 use crate::frame::args;
 use crate::frame::session::{self, Session};
+use crate::frame::terminal::question::confirm;
 use crate::{Exit, GlobalOptions};
 
 /// The time that members get to drop the old secret, and that running workers then get to drop its CA.
@@ -244,7 +244,7 @@ async fn ask(
     stderr::line(text.trim_end());
 
     let question = format!("Replace the secret of {site}? [y/N] ");
-    if matches.get_flag("yes") || consent::confirm(question).await? {
+    if matches.get_flag("yes") || confirm(question).await? {
         return Ok(());
     }
     Err(Exit::refused(

@@ -59,6 +59,13 @@ impl AppliedFile<'_> {
     pub(super) async fn compare_again(
         &self,
     ) -> Result<(Vec<ByteString>, Vec<HistoryEntry>), RecordError> {
+        // The cluster compares only files and single permanent values. For any other write, its own change decides.
+        let is_comparable = self.wanted.single_key().is_some()
+            && !self.plan.keys.iter().any(|diff| diff.is_temporary);
+        if is_of_command(self.wanted) && !is_comparable {
+            return Ok(Default::default());
+        }
+
         let deadline = WaitDeadline::new(Some(COMPARISON_LIMIT));
         let compare = || async { Ok(self.session.client.diff_keys(self.wanted).await?) };
         let mut differences = deadline.retry(self.session, compare).await?.keys;
@@ -120,13 +127,20 @@ impl AppliedFile<'_> {
     }
 }
 
-/// Returns the word in messages for a keys file or a single key.
+/// Returns the word in messages for a keys file, a single key or another write.
 pub(crate) fn name_input(wanted: &WantedKeys) -> &'static str {
     if wanted.single_key().is_some() {
         "value"
+    } else if is_of_command(wanted) {
+        "change"
     } else {
         "file"
     }
+}
+
+/// Returns whether the keys come from a command such as `set` or `rm`, and not from a file.
+fn is_of_command(wanted: &WantedKeys) -> bool {
+    wanted.file.is_empty() || wanted.file == WantedKeys::AWAITED
 }
 
 /// Reads whole pages of the history, newest first, until one has a change that `is_old_enough`.

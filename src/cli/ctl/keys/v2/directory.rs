@@ -1,9 +1,8 @@
-//! Existing directories: read one, or set its TTL.
+//! Reads and creates directories, and sets their TTLs.
 
-use oxetcd_client::error_code::NOT_A_DIRECTORY;
+use oxetcd_client::error_code::{NODE_EXISTS, NOT_A_DIRECTORY};
 use oxetcd_client::{Answer, ApiError, Client, Error, Get, Put, Request};
 
-use crate::Exit;
 use crate::frame::session::Session;
 
 /// Read the directory at `key`.
@@ -25,12 +24,40 @@ pub(crate) async fn get(client: &Client, key: &str) -> Result<Answer, Error> {
     }))
 }
 
-/// Set the TTL of the directory at `key`, and print the response.
+/// Creates the directory `key`, and fails if it exists.
+pub(super) async fn make(session: &Session, key: &str, ttl: Option<u64>) -> Result<Answer, Error> {
+    let put = Put {
+        directory: true,
+        prev_exist: Some(false),
+        ttl,
+        ..Put::default()
+    };
+    Ok(session.send(&put.request(key)).await?.0)
+}
+
+/// Creates the directory `key`, or gives an existing one `ttl`.
+pub(super) async fn set(session: &Session, key: &str, ttl: Option<u64>) -> Result<Answer, Error> {
+    match make(session, key, ttl).await {
+        Err(Error::Api(error)) if error.error_code == NODE_EXISTS && ttl.is_some() => {
+            refresh(session, key, ttl).await
+        }
+        Err(Error::Api(error)) if error.error_code == NODE_EXISTS => {
+            get(&session.client, key).await
+        }
+        result => result,
+    }
+}
+
+/// Set the TTL of the directory at `key`.
 ///
 /// # Errors
 ///
 /// It is a file, which is checked first, since older servers would clear its value; the errors of the client.
-pub(crate) async fn refresh(session: &Session, key: &str, ttl: Option<u64>) -> Result<(), Exit> {
+pub(crate) async fn refresh(
+    session: &Session,
+    key: &str,
+    ttl: Option<u64>,
+) -> Result<Answer, Error> {
     let put = Put {
         directory: true,
         prev_exist: Some(true),
@@ -39,16 +66,14 @@ pub(crate) async fn refresh(session: &Session, key: &str, ttl: Option<u64>) -> R
     };
     // 0.4 sent one request, and --debug shows that one.
     let client = session.silent_client();
-    match get(&client, key).await {
-        Err(Error::Api(error)) if error.error_code == NOT_A_DIRECTORY => {
-            if ttl.is_none() && is_of_0_4(&client).await {
-                return session.print_directory(&put.request(key)).await;
-            }
-            Err(error.into())
-        }
-        // Any other error is the server's response to the change itself.
-        Ok(_) | Err(_) => session.print_directory(&put.request(key)).await,
+    // Any other error is left to the server's response to the change itself.
+    if let Err(Error::Api(error)) = get(&client, key).await
+        && error.error_code == NOT_A_DIRECTORY
+        && (ttl.is_some() || !is_of_0_4(&client).await)
+    {
+        return Err(Error::Api(error));
     }
+    Ok(session.send(&put.request(key)).await?.0)
 }
 
 /// Whether the server is etcd 0.4, which refuses a write without value and TTL, for files too. A later server

@@ -11,17 +11,17 @@ use crate::frame::session::Session;
 /// The text in place of a secret value.
 pub(super) const MASK: &str = "***";
 
-/// Sends a write of `key`, and prints the response.
-pub(super) async fn print_write(
+/// Sends a write of `key`, and returns the response without secret values if it has succeeded.
+pub(super) async fn write_key(
     session: &Session,
     key: &str,
     request: &Request,
-) -> Result<(), Exit> {
+) -> Result<Answer, Exit> {
     let key = clean_key(key);
     let (answer, marks) = send_write(session, slice::from_ref(&key), request).await?;
 
     match answer.event() {
-        Ok(event) => Ok(session.output.print_file(&answer, &event)?),
+        Ok(_) => Ok(answer),
         // The cause of this error quotes the stored value.
         Err(Error::Api(mut error))
             if error.error_code == COMPARE_FAILED

@@ -4,18 +4,15 @@ use clap::{ArgMatches, Command};
 
 use oxetcd_client::Put;
 
-use crate::frame::args;
 use crate::{Exit, GlobalOptions};
 
 /// The command line.
 pub(crate) fn command() -> Command {
-    Command::new("mk")
+    let command = Command::new("mk")
         .about("Create a key; fail if it exists.")
         .override_usage("etcdctl mk [OPTIONS] KEY [VALUE]")
-        .after_help("Example: etcdctl mk /lock mine --ttl 30")
-        .args(args::writing(
-            "Key to create; missing directories are created.",
-        ))
+        .after_help("Example: etcdctl mk /lock mine --ttl 30");
+    super::write::add_value_args(command, "Key to create; missing directories are created.")
 }
 
 /// Create a key.
@@ -24,5 +21,5 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         prev_exist: Some(false),
         ..Put::default()
     };
-    super::write::run(global, matches, conditions)
+    super::write::put(global, matches, conditions)
 }

@@ -4,18 +4,21 @@ use clap::{ArgMatches, Command};
 
 use oxetcd_client::Delete;
 
-use crate::frame::{args, session};
+use super::write::{self, Action};
+use crate::change::key_write::flags;
+use crate::frame::args;
 use crate::{Exit, GlobalOptions};
 
 /// The command line.
 pub(crate) fn command() -> Command {
-    Command::new("rm")
+    let command = Command::new("rm")
         .about("Remove a key, or a directory with --dir or --recursive.")
         .override_usage("etcdctl rm [OPTIONS] KEY")
         .after_help(
             "Examples:\n  \
              etcdctl rm /message\n  \
              etcdctl rm /services --recursive\n  \
+             etcdctl rm /config/team/ann --wait -m 'Ann has left'\n  \
              etcdctl rm /lock --with-value mine",
         )
         .args([
@@ -27,19 +30,21 @@ pub(crate) fn command() -> Command {
                 "with-index",
                 "Remove only if the key has this modifiedIndex.",
             ),
-        ])
+        ]);
+    flags::add(command.arg(flags::yes()))
 }
 
 /// Remove a key.
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
-    session::run(&global.with_parameters(super::EXACT), async |session| {
-        let key = args::read_key(matches)?;
-        let delete = Delete {
-            directory: matches.get_flag("dir"),
-            recursive: matches.get_flag("recursive"),
-            prev_value: args::read_condition(matches, "with-value"),
-            prev_index: args::read_number(matches, "with-index"),
-        };
-        super::echo::print_write(session, key, &delete.request(key)).await
-    })
+    let delete = Delete {
+        directory: matches.get_flag("dir"),
+        recursive: matches.get_flag("recursive"),
+        prev_value: args::read_condition(matches, "with-value"),
+        prev_index: args::read_number(matches, "with-index"),
+    };
+    write::run(
+        &global.with_parameters(super::EXACT),
+        matches,
+        Action::Delete(delete),
+    )
 }

@@ -4,16 +4,15 @@ use clap::{ArgMatches, Command};
 
 use oxetcd_client::Put;
 
-use crate::frame::args;
 use crate::{Exit, GlobalOptions};
 
 /// The command line.
 pub(crate) fn command() -> Command {
-    Command::new("update")
+    let command = Command::new("update")
         .about("Overwrite a key; fail if it does not exist.")
         .override_usage("etcdctl update [OPTIONS] KEY [VALUE]")
-        .after_help("Example: etcdctl update /message bye")
-        .args(args::writing("Key to write."))
+        .after_help("Example: etcdctl update /message bye");
+    super::write::add_value_args(command, "Key to write.")
 }
 
 /// Write an existing key.
@@ -22,5 +21,5 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         prev_exist: Some(true),
         ..Put::default()
     };
-    super::write::run(global, matches, conditions)
+    super::write::put(global, matches, conditions)
 }

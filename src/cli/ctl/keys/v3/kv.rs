@@ -4,24 +4,21 @@ use bytes::Bytes;
 use clap::builder::PossibleValuesParser;
 use clap::{Arg, ArgMatches, Command, value_parser};
 
-use oxetcd_base::api::Api;
 use oxetcd_base::proto::{
     CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest, SortOrder, SortTarget,
 };
 
-use super::failure::{Failure, Status};
+use super::failure::Status;
 use super::grants::Grant;
 use super::print::Format;
+use super::write::{self, Action};
 use super::{
     Context, Outcome, bytes_arg, describe, hints, number_arg, parse_lease, range_args, read_bytes,
     read_number, read_range,
 };
-use crate::change::single_key;
+use crate::change::key_write::flags;
 use crate::frame::args;
-use crate::frame::open_cluster::{self, ALLOW_OPEN};
-use crate::frame::secret_write::mark_secret;
 use crate::frame::terminal::password::read_secret;
-use crate::{GlobalOptions, Output};
 
 const ORDERS: [(&str, i32); 2] = [
     ("ASCEND", SortOrder::Ascend as i32),
@@ -37,15 +34,13 @@ const SORT_TARGETS: [(&str, i32); 5] = [
 ];
 
 pub(super) fn put_command() -> Command {
-    let command = plain_put_command().after_help(format!(
+    let command = plain_put_command().after_help(
         "Examples:\n  \
          etcdctl v3 put /service/leader node1\n  \
-         etcdctl v3 put /config/app/port 8081 --undo-on-failure\n\n{}",
-        single_key::HELP
-    ));
-
-    let excluded = ["lease", "prev-kv", "ignore-value", "ignore-lease", "secret"];
-    single_key::add_flags(command.arg(open_cluster::flag()), &excluded)
+         etcdctl v3 put /config/app/port 8081 --undo-on-failure",
+    );
+    let command = command.args(flags::secret_value());
+    flags::add(command.mut_arg("ignore-value", |flag| flag.conflicts_with("secret")))
 }
 
 /// Returns `put` without the flags of a change, as a transaction has it.
@@ -66,7 +61,6 @@ pub(super) fn plain_put_command() -> Command {
         args::switch("prev-kv", "Print the previous key and value."),
         args::switch("ignore-value", "Keep the current value.").conflicts_with("value"),
         args::switch("ignore-lease", "Keep the current lease."),
-        args::secret().conflicts_with_all(["prev-kv", "ignore-value"]),
     ])
 }
 
@@ -98,53 +92,9 @@ pub(super) fn put(context: &Context, matches: &ArgMatches) -> Outcome {
             ..read_put(matches)
         },
     };
-    if single_key::is_requested(matches) {
-        return put_as_change(context, matches, request);
-    }
 
     let context = context.with_grants(vec![Grant::write(&request.key, &Bytes::new())]);
-    context.run(async |session| {
-        if matches.get_flag("secret") {
-            if !matches.get_flag(ALLOW_OPEN) {
-                open_cluster::refuse(session, "this secret").await?;
-            }
-            mark_secret(session, Api::V3, &String::from_utf8_lossy(&request.key)).await?;
-        }
-        context.printer.print(&session.client.call(&request).await?)
-    })
-}
-
-/// Applies the key of `request` as a change. In etcd's mode too, the exit status is that of `apply`.
-fn put_as_change(context: &Context, matches: &ArgMatches, request: PutRequest) -> Outcome {
-    let output = match context.printer.format {
-        Format::Simple if !context.printer.is_hex => Output::Simple,
-        Format::Json => Output::Json,
-        Format::Simple | Format::Fields | Format::Table => {
-            let message = "with --wait, --undo-on-failure or -m, the output is plain text or JSON";
-            return Err(Status::BadArguments.usage(message));
-        }
-    };
-    let Ok(key) = String::from_utf8(request.key.into()) else {
-        let message = "with --wait, --undo-on-failure or -m, the key must be UTF-8";
-        return Err(Status::BadArguments.usage(message));
-    };
-
-    let mut global = GlobalOptions {
-        output,
-        ..context.global.clone()
-    };
-    if global.is_etcd_command {
-        global.is_etcd_command = false;
-        // As in etcd, use only the given endpoints, and let `--command-timeout` limit each call.
-        global.sync = false;
-        global.timeout = global.timeout.or(global.total_timeout.take());
-    }
-
-    let result = single_key::run(&global, matches, Api::V3, key, request.value.into());
-    result.map_err(|exit| Failure {
-        status: exit.code,
-        ..exit.into()
-    })
+    write::run(&context, matches, Action::Put(request))
 }
 
 pub(super) fn get_command() -> Command {
@@ -265,6 +215,11 @@ pub(super) fn get(context: &Context, matches: &ArgMatches) -> Outcome {
 }
 
 pub(super) fn del_command() -> Command {
+    flags::add(plain_del_command().arg(flags::yes()))
+}
+
+/// Returns `del` without the flags of a change, as a transaction has it.
+pub(super) fn plain_del_command() -> Command {
     describe(
         "del --prefix /service/",
         "Delete a key or a range of keys, and print how many were deleted.",
@@ -290,7 +245,7 @@ pub(super) fn del(context: &Context, matches: &ArgMatches) -> Outcome {
     context.refuse_empty_key(matches)?;
     let request = to_delete(matches);
     let context = context.with_grants(vec![Grant::write(&request.key, &request.range_end)]);
-    context.run(async |session| context.printer.print(&session.client.call(&request).await?))
+    write::run(&context, matches, Action::Delete(request))
 }
 
 pub(super) fn compact_command() -> Command {

@@ -18,8 +18,10 @@ use super::failure::{Failure, Status};
 use super::json::{self, Object};
 use super::print::{Format, Printer, field, header_fields};
 use super::report::Report;
+use super::write::{self, Action};
 use super::{Context, Outcome, describe, format_lease, parse_lease, read_number, subcommand};
 use crate::Exit;
+use crate::change::key_write::flags;
 use crate::frame::args;
 use crate::frame::terminal::output;
 
@@ -50,7 +52,7 @@ pub(super) fn command() -> Command {
             args::required("ttl", "TTL", "Time to live, in seconds or with a unit.")
                 .value_parser(crate::frame::number::parse_lease_ttl),
         ),
-        with_id("revoke", "Revoke a lease, and delete its keys."),
+        flags::add(with_id("revoke", "Revoke a lease, and delete its keys.")),
         with_id(
             "timetolive",
             "Print the granted and the remaining TTL of a lease.",
@@ -67,6 +69,10 @@ pub(super) fn command() -> Command {
 
 pub(super) fn run(context: &Context, matches: &ArgMatches) -> Outcome {
     let (verb, matches) = subcommand(matches)?;
+    if verb == "revoke" {
+        return write::run(context, matches, Action::Revoke(read_number(matches, "id")));
+    }
+
     let is_endless = verb == "keep-alive" && !matches.get_flag("once");
     let context = &context.with_span(if is_endless {
         Span::Endless
@@ -78,7 +84,6 @@ pub(super) fn run(context: &Context, matches: &ArgMatches) -> Outcome {
         let id = || read_number(matches, "id");
         let report = match verb {
             "grant" => grant(client, read_number(matches, "ttl")).await?,
-            "revoke" => revoke(client, id()).await?,
             "timetolive" => read_ttl(client, id(), matches.get_flag("keys")).await?,
             "keep-alive" => return keep_alive(client, printer, id(), !is_endless).await,
             _ => list(client).await?,
@@ -86,8 +91,7 @@ pub(super) fn run(context: &Context, matches: &ArgMatches) -> Outcome {
         report.print(printer)
     });
     outcome.map_err(|failure| {
-        let is_refusal =
-            failure.status == Status::Error as u8 && !matches!(verb, "grant" | "revoke");
+        let is_refusal = failure.status == Status::Error as u8 && verb != "grant";
         if is_refusal {
             Status::BadConnection.of(failure)
         } else {
@@ -115,7 +119,7 @@ async fn grant(client: &Client, ttl: i64) -> Outcome<Report> {
         .json(json))
 }
 
-async fn revoke(client: &Client, id: i64) -> Outcome<Report> {
+pub(super) async fn revoke(client: &Client, id: i64) -> Outcome<Report> {
     let revoked = client.call(&LeaseRevokeRequest { id }).await;
     let response = revoked.map_err(|error| Failure::from(error).during("revoke lease"))?;
     let line = format!("lease {} revoked", format_lease(id));

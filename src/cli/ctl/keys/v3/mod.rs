@@ -22,6 +22,7 @@ mod snapshot;
 mod txn;
 mod user;
 mod watch;
+mod write;
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;

@@ -13,7 +13,9 @@ use oxetcd_base::util::user_file;
 use oxetcd_system::config::argv;
 
 use super::failure::Status;
+use super::write::{self, Action};
 use super::{Context, Outcome, describe, grants, kv, parse_lease};
+use crate::change::key_write::flags;
 use crate::frame::args;
 use crate::frame::terminal::output;
 
@@ -27,7 +29,7 @@ struct Input {
 }
 
 pub(super) fn command() -> Command {
-    describe("txn", "Apply a transaction from stdin.", 0)
+    let command = describe("txn", "Apply a transaction from stdin.", 0)
         .after_help(
             "Example: printf 'value(\"a\") = \"1\"\\n\\nput a 2\\n\\nget a\\n\\n' | etcdctl v3 txn\n\
              \n\
@@ -35,7 +37,8 @@ pub(super) fn command() -> Command {
              the requests otherwise. A comparison is TARGET(\"KEY\") OPERATOR \"VALUE\", with the targets value, version, \
              create, mod and lease, and the operators =, !=, < and >. A request is put, get or del with its arguments.",
         )
-        .arg(args::switch("interactive", "Print a prompt before each part.").short('i'))
+        .arg(args::switch("interactive", "Print a prompt before each part.").short('i'));
+    flags::add(command.args(flags::secret_values()).arg(flags::yes()))
 }
 
 pub(super) fn run(context: &Context, matches: &ArgMatches) -> Outcome {
@@ -51,7 +54,7 @@ pub(super) fn run(context: &Context, matches: &ArgMatches) -> Outcome {
     };
 
     let context = context.with_grants(grants::list_for_txn(&request));
-    context.run(async |session| context.printer.print(&session.client.call(&request).await?))
+    write::run(&context, matches, Action::Transaction(request))
 }
 
 impl Input {
@@ -173,7 +176,7 @@ fn parse_request(context: &Context, mut line: &[u8]) -> Option<Outcome<RequestOp
     let commands = [
         kv::plain_put_command(),
         kv::get_command(),
-        kv::del_command(),
+        kv::plain_del_command(),
     ];
     let mut command = Command::new("txn").subcommands(commands);
     command.build();

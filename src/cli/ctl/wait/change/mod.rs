@@ -478,7 +478,7 @@ fn describe_loss(key: &ByteString, loss: ValueLoss) -> String {
 }
 
 /// Counts the keys that a recorded change has added, changed and removed.
-async fn count_keys(session: &Session, id: u64) -> Result<AppliedChange, Exit> {
+pub(crate) async fn count_keys(session: &Session, id: u64) -> Result<AppliedChange, Exit> {
     // Fetch secret values too, because the old and new values show whether a key was added, changed
     // or removed. The values are not printed.
     let entry = session.client.fetch_secret_change(id).await?;

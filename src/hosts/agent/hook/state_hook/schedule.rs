@@ -10,7 +10,7 @@
 use std::time::{Duration, Instant};
 
 use oxetcd_base::util::backoff::Backoff;
-use oxetcd_hookfile::loaded_units::restarts_unit;
+use oxetcd_hookfile::loaded_units::{RESTART_GAP, restarts_unit};
 use oxetcd_hookfile::schema::wait::Wait;
 
 /// The delay before the first retry. It doubles with each further retry.
@@ -20,10 +20,6 @@ const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 
 /// The shortest time between two prompt actions of one kind.
 const PROMPT_GAP: Duration = Duration::from_secs(1);
-
-/// The same for a command that restarts a unit. systemd's default start limit allows five starts in
-/// 10 s, and only the setting `restart` resets that count.
-const RESTARTING_GAP: Duration = Duration::from_millis(2500);
 
 /// The shortest time between two trials of the sole key, while only other keys are written.
 const TRIAL_GAP: Duration = Duration::from_millis(100);
@@ -107,7 +103,7 @@ pub(super) struct Schedule {
 impl Schedule {
     pub(crate) fn new(wait: Wait, command: &[String]) -> Self {
         let gap = if restarts_unit(command) {
-            RESTARTING_GAP
+            RESTART_GAP
         } else {
             PROMPT_GAP
         };

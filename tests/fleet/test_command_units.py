@@ -60,7 +60,7 @@ def test_a_value_that_kills_the_unit_fails_and_the_unit_runs_again(programs, pro
     site = Units(programs, processes)
     [host] = site.workers
     site.start_unit()
-    site.add_hook(templates=[TEMPLATE], **action, **{"healthy-for": 0, "on-failure": "rollback"})
+    site.add_hook(templates=[TEMPLATE], **action, **{"healthy-for": 0})
 
     site.put("bad", "--undo-on-failure", status=FAILED)
     assert site.member.ctl("get", KEY) == "one\n"
@@ -71,7 +71,7 @@ def test_a_value_that_kills_the_unit_fails_and_the_unit_runs_again(programs, pro
 def test_a_crash_during_the_hold_reaches_only_the_first_host(programs, processes, action):
     site = Units(programs, processes, ["w1", "w2"])
     site.start_unit()
-    site.add_hook(templates=[TEMPLATE], **action, **{"on-failure": "rollback"})
+    site.add_hook(templates=[TEMPLATE], **action)
 
     # The unit outlives the second for which a hook watches it right after the command.
     crash = "sleep 3; rm /run/units/app.service; touch /run/failed.app.service /run/has-crashed"

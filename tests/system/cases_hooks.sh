@@ -296,9 +296,9 @@ scenario_hooks_command_units() {
   local unit
   hooks_start_unit limited 'cat /etc/limited.conf' ExecStartPre= ExecStart= Restart=always RestartSec=0 \
     "ExecStart=/bin/sh -c 'sh /root/limited.sh start && exec sleep infinity'" '[Unit]' StartLimitIntervalSec=1h
-  hooks_add_copy limited 'command: systemctl restart limited' 'healthy-for: 0' 'on-failure: rollback'
+  hooks_add_copy limited 'command: systemctl restart limited' 'healthy-for: 0'
   hooks_start_unit killed 'cat /etc/killed.conf' ExecReload= "ExecReload=/bin/sh -c 'sh /root/killed.sh reload || kill -9 \$MAINPID'"
-  hooks_add_copy killed 'command: systemctl reload killed' 'on-failure: rollback'
+  hooks_add_copy killed 'command: systemctl reload killed'
 
   for unit in limited killed; do
     within 60 hooks_has_successes "$unit" 1

@@ -51,7 +51,7 @@ def stop(host):
     assert host.process.wait(TIMEOUT) == 0
 
 
-@pytest.mark.parametrize("settings", [{"on_failure": None}, {}, {"rollout": ROLLOUT}], ids=["plain", "rollback", "rollout"])
+@pytest.mark.parametrize("settings", [{"on_failure": "continue"}, {}, {"rollout": ROLLOUT}], ids=["plain", "rollback", "rollout"])
 def test_the_hook_service_runs_the_command_for_the_written_files(host, settings):
     host.configure(**settings)
     write(host)
@@ -160,16 +160,12 @@ def test_it_bypasses_no_turn_halt_or_pause(host, member):
     assert new.read() == "two"
 
 
-def test_without_saved_files_only_the_same_content_is_restored(host):
-    host.configure(rollout=ROLLOUT, on_failure=None).start().wait_until_settled("one")
+def test_without_saved_files_the_release_that_has_passed_is_rendered_again(host):
+    host.configure(rollout=ROLLOUT, on_failure="continue").start().wait_until_settled("one")
     stop(host)
     host.file.unlink()
 
     host.put("two")
-    write(host, status=INCOMPLETE)
-    assert host.read() is None
-
-    host.put("one")
     write(host)
     assert host.read() == "one"
     host.start().wait_for_count("serves", "one", 2)

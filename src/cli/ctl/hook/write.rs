@@ -26,7 +26,8 @@ const ABOUT: &str = "Write the files of hooks once and exit, as for ExecStartPre
 
 const DETAILS: &str = "\
 It runs the checks, and leaves the command to the hook service. While that service runs, it only waits until the files \
-exist. For a service of a site, it writes the first files and restores lost ones, but changes none.
+exist. If a hook takes turns, it writes the first files, restores lost ones and follows expiring keys, but leaves \
+every other change to the hook service.
 
 Exits with 0 if the files are in place, with 1 if a template or a check fails, and with 5 if the files are still missing \
 after --wait.";

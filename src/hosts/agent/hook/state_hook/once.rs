@@ -35,7 +35,7 @@ use crate::hook::record::error::StateError;
 use crate::hook::record::good::FileSet;
 use crate::hook::record::inheritance::inherit_pending_command;
 use crate::hook::record::lock_file;
-use crate::hook::record::registration::{is_held, to_group};
+use crate::hook::record::registration::to_group;
 use crate::hook::record::state_file::{RecordFile, RenderRecord};
 use crate::hook::record::unchecked::has_unchecked_files;
 use crate::hook::render::empty_source::wait_for_sources;
@@ -180,28 +180,15 @@ async fn try_write(
         return restore_lost_files(&mut applier).await;
     }
 
-    // Only `etcd-hooks.service` can carry out a site's turn. If the hook has run before, apply no changes
-    // here, and only restore missing files.
-    if plan.requires_turns() && !is_first_run(&applier) {
-        return restore_lost_files(&mut applier).await;
-    }
-
-    // Let the service start with the present keys, unless those have failed.
-    if plan.rolls_back && applier.record.has_failed() {
-        let latest = render(&mut applier).await.ok();
-        return write_passed_release(&mut applier, latest).await;
+    // Only `etcd-hooks.service` can take a turn, or try a failed release again.
+    let needs_turn = plan.at_once.is_some() && !is_first_run(&applier);
+    if needs_turn || plan.rolls_back && applier.record.has_failed() {
+        return write_passed_release(&mut applier).await;
     }
 
     let prepared = render(&mut applier).await?;
-    if plan.requires_turns() {
+    if plan.at_once.is_some() && client.is_at_oxetcd() {
         check_rollout(&applier, &prepared).await?;
-    } else if plan.at_once.is_some()
-        && let Err(halt) = check_halt(&applier).await
-    {
-        return match write_passed_release(&mut applier, Some(prepared)).await {
-            Err(OnceError::Blocked(_)) => Err(halt),
-            written => written,
-        };
     }
     install(&mut applier, prepared).await
 }
@@ -216,12 +203,9 @@ fn is_first_run(applier: &Applier) -> bool {
     !has_acted && applier.plan.lacks_all_files()
 }
 
-/// Writes the release that last passed here with the expiring keys of `latest`, as the hook service
+/// Writes the release that last passed here with the present expiring keys, as the hook service
 /// does while a newer release is held back. Falls back to the last good files.
-async fn write_passed_release(
-    applier: &mut Applier,
-    latest: Option<Prepared>,
-) -> Result<(), OnceError> {
+async fn write_passed_release(applier: &mut Applier) -> Result<(), OnceError> {
     let Applier { plan, record, .. } = &*applier;
     let is_unfinished = matches!(
         record.progress,
@@ -230,7 +214,8 @@ async fn write_passed_release(
     let is_left_to_service = is_unfinished && has_usable_files(plan);
     let can_refresh = plan.refreshes() && record.ledger.passed.is_some() && !is_left_to_service;
 
-    if let (Some(latest), true) = (latest, can_refresh)
+    if can_refresh
+        && let Ok(latest) = render(applier).await
         && Box::pin(refresh(applier, &latest)).await.is_ok()
     {
         return Ok(());
@@ -363,18 +348,6 @@ async fn check_rollout(applier: &Applier, prepared: &Prepared) -> Result<(), Onc
         ))),
         None => Ok(()),
     }
-}
-
-/// Fails if the rollout is known to be halted or paused.
-async fn check_halt(applier: &Applier) -> Result<(), OnceError> {
-    let group = to_group(&applier.plan.name, &applier.plan.subject);
-    // Ignore an error, because the host may be unable to take turns at all.
-    if is_held(&applier.client, &group).await.unwrap_or(false) {
-        return Err(OnceError::blocked(
-            "the rollout is halted or paused; see etcdctl rollout status, or start etcd-hooks.service",
-        ));
-    }
-    Ok(())
 }
 
 /// Returns why a newly added host must wait for a turn, or `None` if it may apply the keys right

@@ -1,5 +1,5 @@
 //! Syncs the directories of replaced files while the hook's command is already running, to reduce
-//! latency. Hooks with `verify`, rollback or `rollout` do not use this module, and neither does a
+//! latency. Hooks with `verify` or turns do not use this module, and neither does a
 //! change of several paths.
 //!
 //! Deferring the sync is safe, because the state file marks the command as pending before any file

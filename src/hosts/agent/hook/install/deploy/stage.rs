@@ -221,9 +221,8 @@ pub(crate) fn overlaps_disk_work(plan: &StatePlan) -> bool {
     const FILES_MAX: usize = 8;
     let is_small = plan.files.len() <= FILES_MAX && !plan.files.iter().any(FilePlan::is_tree);
 
-    // A hook with `verify`, rollback, `rollout` or a check of files in place might have to undo its
-    // change, so it waits for each `fsync` before the next step.
+    // A turn, `verify` or a check of files in place takes far longer than each `fsync`.
     let checks_in_place =
         plan.hook_check().is_some() || plan.list_checked_in_place().next().is_some();
-    !plan.is_guarded() && !checks_in_place && is_small
+    plan.at_once.is_none() && plan.verify.is_none() && !checks_in_place && is_small
 }

@@ -199,6 +199,16 @@ def test_a_ttl_over_a_permanent_key_is_rolled_back_and_can_be_corrected_with_a_t
         host.wait_for("up to date", "second\nn1")
 
 
+def test_a_ttl_reaches_one_host_although_the_hosts_have_once_passed_without_the_key(rollout):
+    start(rollout)
+    rollout.admin.put("n1", name="primary")
+    rollout.wait_until_applied("first\nn1")
+
+    put_primary(rollout.admin, "dead")
+    rollout.wait_for_halt()
+    assert ["dead" in list_primaries(host) for host in rollout.hosts].count(True) == 1
+
+
 def test_a_hook_with_only_a_command_rolls_back(rollout):
     start(rollout, verify=None, verify_timeout=None)
     rollout.admin.put("bad")

@@ -5,6 +5,9 @@ use serde::{Deserialize, Serialize};
 use oxetcd_base::access::site_layout;
 use oxetcd_base::api::Api;
 
+/// The end of a state that [`View::mark_replacement`] has marked. It stands in for the digest of directories.
+const REPLACEMENT_MARK: &str = "+replaced";
+
 /// The identifier of a rollout. Hosts take part in the same rollout if their hooks have the same
 /// name and key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -110,6 +113,17 @@ impl View {
     /// limits the result to 64 bytes.
     pub fn to_state(values: &str, listing: &str) -> String {
         format!("{values:.32}+{listing:.31}")
+    }
+
+    /// Marks a version in which a key with a TTL or a lease has replaced a permanent one. The state then
+    /// equals that without the key, but says nothing about the new value.
+    pub fn mark_replacement(&mut self) {
+        let values = self.state.split('+').next().unwrap_or_default();
+        self.state = format!("{values}{REPLACEMENT_MARK}");
+    }
+
+    pub fn has_replacement(&self) -> bool {
+        self.state.ends_with(REPLACEMENT_MARK)
     }
 
     /// Returns whether both versions have the same keys and values, ignoring empty directories.

@@ -182,7 +182,7 @@ impl Rollout {
     }
 
     pub fn is_known_good(&self, view: &View) -> bool {
-        self.known_good.iter().any(|good| good.has_values_of(view))
+        !view.has_replacement() && self.known_good.iter().any(|good| good.has_values_of(view))
     }
 
     /// Returns whether some host has already applied the key values in `view` successfully, so that

@@ -93,6 +93,8 @@ pub struct Decision {
     /// The digest of the expiring keys, if the host must install its passed release with the newest
     /// facts. That is a *refresh*, and needs no turn.
     pub refresh: Option<String>,
+    /// Whether the change includes an expiring key that replaces a permanent one.
+    pub has_replacement: bool,
 }
 
 impl InputDigests {
@@ -120,6 +122,7 @@ impl Ledger {
             },
             comparison: wanted.comparison,
             refresh: None,
+            has_replacement: scope == TurnScope::Releases && !wanted.replacements.is_empty(),
         };
 
         let Some(passed) = &self.passed else {

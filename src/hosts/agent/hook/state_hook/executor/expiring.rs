@@ -16,6 +16,7 @@ impl Executor {
                 version: prepared.digest.clone(),
                 comparison,
                 refresh: None,
+                has_replacement: false,
             };
         };
 

@@ -432,7 +432,10 @@ impl Executor {
             comparison.update = Update::Change;
         }
         let decision = self.decide(&prepared, comparison);
-        let view = self.to_view(&prepared, &decision.version);
+        let mut view = self.to_view(&prepared, &decision.version);
+        if decision.has_replacement && self.applier.plan.at_once.is_some() {
+            view.mark_replacement();
+        }
 
         if is_in_place {
             self.failures.passed = Some(view.clone());

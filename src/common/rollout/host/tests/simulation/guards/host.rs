@@ -181,12 +181,16 @@ impl Host {
         };
         let decision = self.ledger.decide(&wanted, TurnScope::Releases);
 
-        let view = View {
+        let mut view = View {
             index: store.index() as u64 + 1,
             state: wanted.inputs.permanent.clone(),
             content: format!("{} {}", decision.version, release.command),
             gap: None,
         };
+        if decision.has_replacement {
+            view.mark_replacement();
+        }
+
         let hook = HookFacts {
             file: release.command.to_string(),
             has_never_passed: wanted.has_never_passed,

@@ -35,7 +35,7 @@ def test_the_undo_of_a_failed_rename_runs_the_old_command_on_the_failed_host(pai
 
 def test_a_renamed_hook_keeps_the_pending_command_across_a_restart(group):
     [host] = group.hosts
-    unguarded = group.to_hook(rollout=None, healthy_for=None, on_failure=None)
+    unguarded = group.to_hook(rollout=None, healthy_for=None, on_failure="continue")
     group.change(unguarded)
     fault = host.flag("fail-start")
     group.ctl("apply", group.commit(unguarded, "2"))

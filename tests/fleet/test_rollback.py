@@ -152,7 +152,7 @@ def test_a_plain_hook_keeps_its_format(host):
     start_with(host, "one")
     host.kill()
     host.put("bad")
-    host.configure(on_failure=None).start().wait_for_count("fails", "bad")
+    host.configure(on_failure="continue").start().wait_for_count("fails", "bad")
     assert "format" not in json.loads((host.state / "app.rendered").read_text())
     assert not (host.state / "app.good").exists()
     # The hook gets a rollback while it is failing: its backup is the last good file.

@@ -366,13 +366,13 @@ def test_a_host_confirms_only_the_hook_file_on_its_disk(rollout):
 
 
 @pytest.mark.parametrize("key", ["/services/web", "/backends"])
-def test_a_balancer_with_a_rollout_gets_a_warning(rollout, daemons, key):
+def test_a_balancer_with_turns_for_expiring_keys_gets_a_warning(rollout, daemons, key):
     host = rollout.admin
     host.ctl("set", "/backends/a", "x", "--ttl", "999")
-    for settings in ({}, {"rollout": {"at-once": 1}}):
-        host.configure(key=key, templates=[{"dest": str(host.file), "inline": "x"}], **settings)
+    for turns, count in ({"at-once": 1}, 0), ({"expiring-keys": True}, 1):
+        host.configure(key=key, templates=[{"dest": str(host.file), "inline": "x"}], rollout=turns)
         warnings = daemons[0].fleet.read_warnings("hook", "check", "--dir", host.hook_file.parent)
-        assert warnings.count("remove `rollout`") == len(settings)
+        assert warnings.count("`expiring-keys`") == count
 
 
 @pytest.mark.parametrize("mode", [fcntl.LOCK_SH, fcntl.LOCK_EX])

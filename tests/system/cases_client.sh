@@ -130,11 +130,11 @@ case_client() { # optional
   client_check_follows 10.0.1.1:80
 }
 
-# No command advises a setting that etcd lacks, and the check refuses such a setting.
+# No command advises a setting that etcd lacks, and the check says that hosts take no turns there.
 scenario_client_advice() {
   succeeds 'oxetcdctl hook new web --dir drafts; oxetcdctl hook check drafts/web.yaml; grep -x "api: v3" drafts/web.yaml'
   is 0 print_failure 1 host_run h1 grep -c -e rollout -e '\betcdctl' /root/drafts/web.yaml
-  is_refused "echo 'rollout: {at-once: 1}' >>drafts/web.yaml; oxetcdctl hook check drafts/web.yaml" 'needs oxetcd'
+  succeeds "echo 'rollout: {at-once: 1}' >>drafts/web.yaml; oxetcdctl hook check drafts/web.yaml 2>&1 | grep 'take no turns'"
 }
 
 scenario_client_reboot() {

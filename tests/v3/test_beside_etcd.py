@@ -138,7 +138,7 @@ def test_commands_need_only_grpc(form, start_form, programs, processes):
 
     check = ["hook", "check", "--dir", host.folder / "hooks.d", "--state-dir", host.folder / "state"]
     host.add_hook("turns", key="/app", once=True, command="true", verify="true", rollout={"at-once": 1})
-    assert "`rollout` needs oxetcd" in host.ctl(*check, status=1)
+    host.ctl(*check)
 
 
 @pytest.mark.parametrize("form", ["3.3", "grpc-proxy"])

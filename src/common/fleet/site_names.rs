@@ -28,7 +28,6 @@ pub fn name_steps(text: &str) -> String {
         // Require the text before the step, because the name of a service or a host may end in `verify`.
         let line = line
             .replace("in the step verify", "in the health check")
-            .replace("edited verify", "edited health check")
             .replace(": verify: ", ": health check: ")
             .replace("(verify: ", "(health check: ");
         match line.strip_prefix("verify: ") {

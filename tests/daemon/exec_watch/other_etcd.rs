@@ -28,15 +28,13 @@ fn a_setting_that_needs_oxetcd_fails_the_check_on_etcd() {
     let (site, etcd) = (Site::new(&[]), start_etcd());
     let check = "hook check --dir hooks.d --state-dir state";
 
-    for (settings, advice) in [
-        ("api: v3\nrollout: {at-once: 1}", "remove `rollout`"),
-        ("", "add `api: v3`"),
-    ] {
-        site.write("hooks.d/h.yaml", &format!("{HOOK}{settings}"));
-        site.ctl(check);
-        let ran = run_at(&site, &etcd, check);
-        assert!(ran.code == Some(1) && ran.err.contains(advice), "{ran:?}");
-    }
+    site.write("hooks.d/h.yaml", HOOK);
+    site.ctl(check);
+    let ran = run_at(&site, &etcd, check);
+    assert!(
+        ran.code == Some(1) && ran.err.contains("add `api: v3`"),
+        "{ran:?}"
+    );
 
     site.write("hooks.d/h.yaml", &format!("{HOOK}api: v3"));
     site.write("hooks.d/hooks-from", "prefixes: [/hooks]\n");

@@ -9,7 +9,6 @@ export function nameSteps(text, hook, key) {
   if (key?.match(/^\/sites\/[^/]+\/services\/([^/]+)$/)?.[1] !== hook) return text;
   return text
     .replace('in the step verify', 'in the health check')
-    .replace('edited verify', 'edited health check')
     .replace(/(^|: |\()verify: /g, '$1health check: ');
 }
 

@@ -99,7 +99,6 @@ impl Deployer {
         let hook = request.hook.get_or_insert_default();
         hook.is_edited = Some(self.is_edited(facts));
         hook.restarted.clone_from(&self.evidence.restarted);
-        // Always send a baseline, because a leader of 0.8.0 estimates one otherwise.
         hook.baseline = Some(self.evidence.baseline.unwrap_or_default());
 
         if let RolloutStep::Failed { .. } = request.step {

@@ -124,3 +124,12 @@ def test_a_missing_key_names_its_secret(programs, tmp_path):
 
     printed = site.ctl("render", ".", "--host", "w1", "--out", tmp_path / "out", status=MISTAKE)
     assert "cannot be written without its secrets" in printed
+
+
+def test_a_private_key_among_the_files_is_a_secret(site):
+    site.write("services/db/files/srv/key.pem", "-----BEGIN PRIVATE KEY-----\nhunter5\n-----END PRIVATE KEY-----\n")
+    assert "/srv/key.pem" in site.ctl("plan", ".", status=NOT_EMPTY)
+    site.apply()
+
+    assert "hunter" not in "".join(site.transcript)
+    assert (site.hosts["w1"].root / "srv/key.pem").stat().st_mode & 0o777 == 0o600

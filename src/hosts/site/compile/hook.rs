@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use oxetcd_base::access::site_layout as layout;
+use oxetcd_base::secrecy::has_private_key;
 use oxetcd_base::yaml::strict::needs_escape;
 use oxetcd_fleet::compiled_hook::UNIT_SETTING;
 use oxetcd_hookfile::schema::probe::quote_for_shell;
@@ -190,7 +191,8 @@ fn build_files(site: &str, resolved: &Resolved<'_>, values: &Values<'_>) -> Vec<
         copy_settings(&mut item, PATH, dest, values);
 
         if let (None, Content::File { source, .. }) = (item.get("mode"), &path.content) {
-            let is_private = resolved.usage.private_paths.contains(dest.as_str());
+            let is_private = resolved.usage.private_paths.contains(dest.as_str())
+                || has_private_key(&source.bytes);
             let mode = if source.is_executable { 0o755 } else { 0o644 };
             let mask = if is_private { 0o700 } else { 0o777 };
             item["default-mode"] = json!(format!("{:04o}", mode & mask));

@@ -4,11 +4,17 @@ use std::time::Duration;
 
 use similar::{ChangeTag, TextDiff};
 
+use oxetcd_base::secrecy::has_private_key;
+
 /// The time after which a longer diff is accepted, because the shortest takes quadratic time.
 const DIFF_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Returns a unified diff, or `None` if the contents are equal or binary.
+/// Returns a unified diff, or `None` if the contents are equal or binary, or have a private key.
 pub(super) fn format_diff(old: &[u8], new: &[u8]) -> Option<String> {
+    if has_private_key(old) || has_private_key(new) {
+        return None;
+    }
+
     let diff = TextDiff::configure()
         .timeout(DIFF_TIMEOUT)
         .diff_lines(to_text(old)?, to_text(new)?);
@@ -22,8 +28,12 @@ pub(super) fn format_diff(old: &[u8], new: &[u8]) -> Option<String> {
     Some(if is_at_top { lines.to_owned() } else { text })
 }
 
-/// Returns the removed and the added lines without their context, or `None` if the texts are equal.
+/// Returns the removed and the added lines without their context, or `None` if the texts are equal, or have a private key.
 pub(super) fn format_changed_lines(old: &str, new: &str) -> Option<String> {
+    if has_private_key(old.as_bytes()) || has_private_key(new.as_bytes()) {
+        return None;
+    }
+
     let diff = TextDiff::configure()
         .timeout(DIFF_TIMEOUT)
         .diff_lines(old, new);

@@ -57,7 +57,8 @@ pub(super) async fn send_write(
         if answer.is_oxetcd {
             marks = fetch_marks(session).await;
         }
-        marks.mask(&mut answer)?;
+        // This fails only for a body that is not JSON, which the caller's own parser explains better.
+        let _ = marks.mask(&mut answer);
     }
     Ok((answer, marks))
 }

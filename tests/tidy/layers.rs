@@ -264,6 +264,8 @@ const SERDE_EDGES: &[&str] = &[
     "src/hosts/hookfile/",
     "src/common/fleet/migrate/participant.rs",
     "src/cluster/store/migrate/rollouts/messages.rs",
+    "src/common/fleet/byte_string.rs",
+    "src/common/fleet/change_details.rs",
     "src/common/fleet/contact.rs",
     "src/common/fleet/fallback.rs",
     "src/common/fleet/history.rs",

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use oxetcd_base::api::Api;
 
-use crate::history::ByteString;
+use crate::byte_string::ByteString;
 
 /// The maximum number of keys that the history records for the state hooks that watch them.
 pub const WATCHED_KEYS_MAX: usize = 4096;

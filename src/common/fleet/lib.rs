@@ -6,7 +6,8 @@
 //! - `contact`: the results of new connections between a host and its cluster.
 //! - `fallback`: the way to the members while a host's daemon is down.
 //! - `services`: the view of the services.
-//! - `history`: past changes of keys, and atomic writes of several keys.
+//! - `history`: past changes of keys, and atomic writes of several keys. `change_details` has what
+//!   a record holds beside its keys, and `byte_string` the form of keys and values.
 //! - `change_header`: makes an ordinary write a change.
 //! - `site`, `site_names`: the assignments of a site, and the names that its author knows.
 //! - `compiled_hook`: what hosts and members both read from the hook of a site's service.
@@ -17,6 +18,7 @@
 //! - `release`: the oldest release that is supported beside this one.
 //! - `migrate`: the failures and the records that earlier releases have stored.
 
+mod byte_string;
 pub mod change_details;
 pub mod change_header;
 pub mod compiled_hook;

@@ -14,12 +14,13 @@ use super::codec::{
 use super::log::{AuditLog, PrefixOwner};
 use super::proofs::Proofs;
 use super::removals::DroppedRemovals;
+use super::watched::{decode_watched, encode_watched};
 use crate::encoding::binary::{Malformed, Reader, put_bytes, put_length, put_number};
 use crate::encoding::hash;
 
 impl AuditLog {
     pub(crate) fn hash(&self) -> Option<u64> {
-        let watched = self.encode_watched().map(|encoded| hash::bytes(&encoded));
+        let watched = encode_watched(&self.watched).map(|encoded| hash::bytes(&encoded));
         let parts = [self.hash_records(), self.uploads.hash(), watched].into_iter();
         parts
             .flatten()
@@ -59,7 +60,7 @@ impl AuditLog {
             .chain(self.encode_proofs(Api::V2))
             .chain(self.encode_proofs(Api::V3))
             .chain(self.uploads.to_image())
-            .chain(self.encode_watched())
+            .chain(encode_watched(&self.watched))
             .collect()
     }
 
@@ -88,7 +89,8 @@ impl AuditLog {
             return self.uploads.read_image_record(Reader::new(fields));
         }
         if let [WATCHED, fields @ ..] = bytes {
-            return self.read_watched(Reader::new(fields));
+            self.watched = Arc::new(decode_watched(Reader::new(fields))?);
+            return Ok(());
         }
 
         let encoded = Bytes::copy_from_slice(bytes);

@@ -17,7 +17,7 @@ use super::record::{AuditRecord, LARGE_RECORD_BYTES_MAX, RECORD_BYTES_MAX, Recor
 use super::removals::DroppedRemovals;
 use super::tracked::Tracked;
 use super::uploads::Uploads;
-use super::watched::Watched;
+use super::watched::{Recorded, Watched};
 use crate::encoding::hash;
 use crate::migrate::{Feature, Rule};
 use crate::{CommandId, Store};
@@ -138,6 +138,18 @@ impl AuditLog {
     pub(super) fn is_marked(&self, api: Api, key: &[u8]) -> bool {
         let secret = &self.head.prefixes[api as usize].secret;
         secret.find(&[key, b"/"].concat()).is_some()
+    }
+
+    #[inline]
+    pub(super) fn recorded(&self, api: Api) -> Recorded<'_> {
+        Recorded {
+            tracked: self.tracked(api),
+            watched: &self.watched[api as usize],
+        }
+    }
+
+    pub(super) fn watched_mut(&mut self, api: Api) -> &mut Watched {
+        &mut Arc::make_mut(&mut self.watched)[api as usize]
     }
 
     pub(super) fn prefixes_mut(&mut self, api: Api) -> &mut KnownPrefixes {

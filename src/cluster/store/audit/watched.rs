@@ -14,7 +14,6 @@ use oxetcd_fleet::change_details::{WATCHED_KEY_BYTES_MAX, WATCHED_KEYS_MAX, Watc
 
 use super::codec::{WATCHED, encode_watch, read_text};
 use super::command::WatchUpdate;
-use super::log::AuditLog;
 use super::prefixes::{PrefixSet, is_at_or_below};
 use super::tracked::Tracked;
 use crate::Store;
@@ -117,55 +116,44 @@ impl<'a> Recorded<'a> {
     }
 }
 
-impl AuditLog {
-    #[inline]
-    pub(super) fn recorded(&self, api: Api) -> Recorded<'_> {
-        Recorded {
-            tracked: self.tracked(api),
-            watched: &self.watched[api as usize],
-        }
+/// Encodes the watched keys and the exclusions of both keyspaces for a snapshot, if there are any.
+pub(super) fn encode_watched(keyspaces: &[Watched; 2]) -> Option<Bytes> {
+    let is_empty = |watched: &Watched| watched.keys.is_empty() && watched.excluded.is_empty();
+    if keyspaces.iter().all(is_empty) {
+        return None;
     }
 
-    pub(super) fn watched_mut(&mut self, api: Api) -> &mut Watched {
-        &mut Arc::make_mut(&mut self.watched)[api as usize]
-    }
-
-    /// Encodes the watched keys and the exclusions for a snapshot, if there are any.
-    pub(super) fn encode_watched(&self) -> Option<Bytes> {
-        let is_empty = |watched: &Watched| watched.keys.is_empty() && watched.excluded.is_empty();
-        if self.watched.iter().all(is_empty) {
-            return None;
+    let mut encoded = vec![WATCHED];
+    let out = &mut encoded;
+    for watched in keyspaces {
+        put_length(out, watched.keys.len());
+        for (key, is_recursive) in &watched.keys {
+            put_bytes(out, key.as_bytes());
+            out.push(u8::from(*is_recursive));
         }
 
-        let mut encoded = vec![WATCHED];
-        let out = &mut encoded;
-        for watched in self.watched.iter() {
-            put_length(out, watched.keys.len());
-            for (key, is_recursive) in &watched.keys {
-                put_bytes(out, key.as_bytes());
-                out.push(u8::from(*is_recursive));
-            }
-
-            put_length(out, watched.excluded.iter().len());
-            for prefix in watched.excluded.iter() {
-                put_bytes(out, prefix.as_bytes());
-            }
+        put_length(out, watched.excluded.iter().len());
+        for prefix in watched.excluded.iter() {
+            put_bytes(out, prefix.as_bytes());
         }
-        Some(encoded.into())
+    }
+    Some(encoded.into())
+}
+
+pub(super) fn decode_watched(mut fields: Reader<'_>) -> Result<[Watched; 2], Malformed> {
+    let mut keyspaces = <[Watched; 2]>::default();
+    for watched in &mut keyspaces {
+        for _ in 0..fields.length()? {
+            watched.keys.insert(read_text(&mut fields)?, fields.flag()?);
+        }
+        for _ in 0..fields.length()? {
+            watched.excluded.insert(fields.text()?);
+        }
+        watched.rebuild();
     }
 
-    pub(super) fn read_watched(&mut self, mut fields: Reader<'_>) -> Result<(), Malformed> {
-        for watched in Arc::make_mut(&mut self.watched) {
-            for _ in 0..fields.length()? {
-                watched.keys.insert(read_text(&mut fields)?, fields.flag()?);
-            }
-            for _ in 0..fields.length()? {
-                watched.excluded.insert(fields.text()?);
-            }
-            watched.rebuild();
-        }
-        fields.end()
-    }
+    fields.end()?;
+    Ok(keyspaces)
 }
 
 impl WatchUpdate {

@@ -29,8 +29,8 @@ enum PastSource {
     /// For example, keys that were not written between indices 100 and 900 have the same values at
     /// 899 as at 100. A write could be missed, so `read_past` verifies the values by digest.
     RecentStore,
-    /// The audit log that `etcdctl history` shows. It has only the changes below the key prefixes
-    /// that it tracks.
+    /// The audit log that `etcdctl history` shows. A host that may only read the keys gets only the
+    /// values that somebody has asked to record.
     History,
 }
 
@@ -165,7 +165,7 @@ async fn undo_history(
     let later = changes.iter().take_while(|change| change.index > index);
     for diff in later.flat_map(|change| &change.keys) {
         let key = diff.key.to_text();
-        if subject.has_key(&key) {
+        if subject.has_key(&key) && !diff.is_restricted {
             tree.assume(&key, diff.before.as_deref(), &mut Warnings::default());
         }
     }

@@ -254,8 +254,10 @@ impl Store {
         // The other keys must not displace the recorded ones, or make the change too large for an undo.
         let is_too_large = diffs.len() > APPLY_KEYS_MAX
             || diffs.iter().map(weigh).sum::<usize>() > VALUES_BYTES_MAX;
+        // A note overrides an opt-out only if it can mean no other key, unlike that of a recursive removal.
+        let overrides_opt_out = is_noted && diffs.iter().all(|diff| recorded.excludes(&diff.key));
         let left_out = diffs.extract_if(.., |diff| {
-            !is_noted && recorded.excludes(&diff.key)
+            !overrides_opt_out && recorded.excludes(&diff.key)
                 || is_too_large && !recorded.contains(&diff.key)
         });
         omissions.extend(left_out.map(|diff| diff.key), OmissionCause::ValueNotKept);

@@ -6,7 +6,7 @@ use oxetcd_base::cluster::ClusterVersion;
 use super::*;
 
 /// The author `ci` at second 1 without a claim, and the note `why` of an awaited write that is not undone.
-const NOTED: &[u8] = b"\x2d\x01\x02ci\x00\x2f\x03why\x01\x00";
+pub(super) const NOTED: &[u8] = b"\x2d\x01\x02ci\x00\x2f\x03why\x01\x00";
 
 fn to_author() -> Author {
     let note = WriteNote {

@@ -189,6 +189,28 @@ fn untracking_opts_out_and_erases_the_values_until_the_key_is_tracked() {
 }
 
 #[test]
+fn a_note_overrides_an_opt_out_only_if_it_means_no_other_key() {
+    for (removed, is_kept) in [("/s/w", false), ("/s/w/private", true)] {
+        let mut site = Site::watching(Api::V2);
+        site.order(HistoryOperation::Untrack(site.prefix("/s/w/private")))
+            .expect("untracked");
+        site.put("/s/w/a", "1", None);
+        site.put("/s/w/private", "hunter2", None);
+
+        let removal = codec::encode_command(&Command::Delete {
+            path: path(removed),
+            directory: false,
+            recursive: true,
+        });
+        site.send_without_author([super::notes::NOTED, &removal].concat().into());
+
+        let records = site.store.audit.to_image().concat();
+        let has_value = String::from_utf8_lossy(&records).contains("hunter2");
+        assert_eq!(has_value, is_kept, "{removed}");
+    }
+}
+
+#[test]
 fn only_a_writer_sees_the_values_that_nobody_has_asked_to_record() {
     let mut site = Site::watching(Api::V2);
     site.put("/s/w/a", "1", None);

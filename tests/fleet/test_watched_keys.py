@@ -135,6 +135,20 @@ def test_an_expiring_key_prevents_no_undo(programs, processes, api):
     assert host.read() == ci.get(prefix=TEAM) == "first"
 
 
+@pytest.mark.parametrize("api", ["v2", "v3"])
+def test_a_bad_value_with_a_ttl_fails_and_can_be_undone(programs, processes, api):
+    ci = Pipeline(programs, processes, api)
+    hosts = add_hosts(ci, "w1", "w2")
+
+    put_expiring(ci, VALUE, "bad")
+    change = wait_for_outcome(ci, "failed")
+    ci.member.ctl("undo", str(change["id"]), "--wait")
+
+    assert sum(host.count("begins", "bad") for host in hosts) == 1
+    assert [host.read() for host in hosts] == ["first", "first"]
+    assert ci.get(prefix=TEAM) == "first"
+
+
 def test_the_verdict_names_the_only_host_whose_file_has_changed(programs, processes):
     ci = Pipeline(programs, processes)
     add_hosts(ci, "w1")

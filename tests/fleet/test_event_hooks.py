@@ -243,9 +243,25 @@ def test_a_retry_keeps_the_order_of_a_keys_changes(start_host):
     host.wait_for("up to date", None)
 
 
-@pytest.mark.parametrize("setting", [{"retry": 0}, {"on_failure": "continue"}])
-def test_an_explicit_setting_drops_a_failed_event(start_host, setting):
-    host = start_host(**setting)
+def test_a_written_retry_changes_only_the_number_of_retries(start_host):
+    host = start_host(retry=1)
+    flag = host.flag("fail-a")
+    host.put("1", "a")
+    wait_for(lambda: "giving up" in host.read_log(), "the retries end")
+    assert host.read_log().count("no route for a") == 2
+
+    host.put("2", "b")
+    wait_for(lambda: "set b" in read_handled(host), "another key is handled")
+    host.wait_for("failing", None, '"successes": 1')
+
+    flag.unlink()
+    host.hook("retry", "app")
+    host.wait_for("up to date", None)
+    assert "set a" in read_handled(host)
+
+
+def test_on_failure_continue_drops_a_failed_event(start_host):
+    host = start_host(on_failure="continue")
     host.flag("fail-a")
     host.put("1", "a")
     host.wait_for("failing", None)

@@ -106,7 +106,7 @@ def test_json_has_each_run(programs, processes):
 
 def test_the_wait_ends_at_the_first_failure_and_the_host_tries_again(programs, processes):
     ci = Pipeline(programs, processes)
-    [host] = add_hosts(ci, "w1", retry=1000)
+    [host] = add_hosts(ci, "w1", retry=1000, on_failure="continue")
     fault = host.flag("fail-now")
 
     assert "w1: failed (exit 3); the host will try again\n" in write(ci, "now", status=5).stdout
@@ -120,7 +120,7 @@ def test_the_wait_ends_at_the_first_failure_and_the_host_tries_again(programs, p
 @pytest.mark.parametrize("api", ["v2", "v3"])
 def test_a_correction_does_not_wait_for_the_retries_of_a_typo(programs, processes, api):
     ci = Pipeline(programs, processes, api)
-    [host] = add_hosts(ci, "w1")
+    [host] = add_hosts(ci, "w1", retry=1000 if api == "v3" else None)
     host.flag("fail-typo")
     ending = "going on with the change that corrects it"
 

@@ -576,7 +576,7 @@ impl Fields<'_> {
         }
 
         let retries = self.optional("retry", field::count);
-        let keeps_failures = !is_by_state && retries.is_none() && on_failure.is_none();
+        let keeps_failures = !is_by_state && on_failure.is_none();
         let rollout = self.optional("rollout", guards::rollout);
 
         let template_dests = templates.iter().map(|template| template.dest.clone());

@@ -93,8 +93,8 @@ pub const HOOK_KEYS: &[HookKey] = &[
         milliseconds or with a unit (0 = handle every change)."),
     default(Events, "initial", Switch, "false", "At start, run the command for every existing key (action get)."),
     default(Events, "json", Switch, "false", "Write the event to the command's stdin, as JSON."),
-    example(Events, "retry", Number, "2", "Number of retries of a failed command, after which the hook drops the change (default: \
-        0 with on-failure; otherwise 5, and the hook then stays failing until the key is handled)."),
+    example(Events, "retry", Number, "2", "Number of retries of a failed command (default: 5, or 0 with on-failure). Without \
+        on-failure, the hook then stays failing until the command succeeds for that key."),
     default(Events, "concurrency", Number, "1", "Number of commands that may run at once; changes of one key stay in order."),
     example(State, "templates", Templates, "[{source: app.conf, dest: /etc/app.conf}]", "Files to render from the keys; the \
         command runs once if any file has changed."),

@@ -1,4 +1,4 @@
-"""How long a host keeps the state of a removed hook. Needs root."""
+"""How long a host keeps the state of a removed hook, and the copies of removed files. Needs root."""
 
 import os
 import time
@@ -60,3 +60,24 @@ def test_a_disabled_hook_keeps_its_state(host):
 
     restart_after(host, 15)
     assert "app.rendered" in list_state(host, "app")
+
+
+def test_only_the_files_of_permanent_keys_leave_a_copy(host):
+    peers = host.folder / "peers"
+    host.put("stays", "peers/stays")
+    host.put("1", "peers/permanent")
+    for name in ("expiring", "edited"):
+        host.ctl("set", f"/config/app/peers/{name}", "1", "--ttl=600")
+    host.configure(prune=True, drift="report", files=[{"dest": str(peers), "copy-dir": "/config/app/peers"}])
+    wait_for((peers / "expiring").exists, "the keys are copied")
+
+    host.ctl("set", "/config/app/peers/expiring", "2", "--ttl=600")
+    wait_for(lambda: (peers / "expiring").read_text() == "2", "the new value is copied")
+    (peers / "edited").write_text("by hand")
+    for name in ("permanent", "expiring", "edited"):
+        host.ctl("rm", f"/config/app/peers/{name}")
+    wait_for(lambda: not (peers / "permanent").exists() and not (peers / "expiring").exists(), "the files are pruned")
+    wait_for(lambda: not (peers / "edited").exists(), "the edited file is pruned")
+
+    copies = {path.name for path in host.state.rglob("*~") if path.parent.name == "peers"}
+    assert copies == {"permanent~", "edited~"}

@@ -268,6 +268,7 @@ impl<'t> Copier<'t> {
             self.insert(Rendered {
                 mode,
                 owner: root.owner,
+                is_expiring: !self.tree.is_permanent(&node.key),
                 ..Rendered::new(root.dest.join(name), content)
             })?;
 

@@ -22,6 +22,8 @@ pub struct Rendered {
     pub owner: Owner,
     /// The secrets from which the content was made.
     pub secrets: Vec<Secret>,
+    /// Whether this is the copy of an expiring key in a `copy-dir`.
+    pub is_expiring: bool,
 }
 
 /// One value of a secret key.
@@ -53,6 +55,7 @@ impl Rendered {
             mode: None,
             owner: Owner::default(),
             secrets: Vec::new(),
+            is_expiring: false,
         }
     }
 }

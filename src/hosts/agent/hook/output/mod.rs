@@ -155,6 +155,8 @@ pub(crate) struct NewFile {
     pub(super) old_digest: Option<String>,
     /// Whether to back up the old file, replacing any earlier backup.
     pub(super) is_backed_up: bool,
+    /// Whether the old file is an outdated fact, of which no copy is kept.
+    pub(super) is_disposable: bool,
     /// The warning to log if the old file is a symbolic link or has other hard links.
     pub(super) link_warning: Option<String>,
     /// The open handle of the new file, while it still needs to be synced.

@@ -114,6 +114,7 @@ fn stage_at(path: &Rendered, place: PathBuf) -> io::Result<NewFile> {
         dest: path.dest.clone(),
         operation: choose_operation(path, found.as_ref()),
         was_directory: found.as_ref().is_some_and(Metadata::is_dir),
+        is_disposable: false,
         is_backed_up: found.as_ref().is_some_and(|found| !found.is_dir()),
         old_digest: found.as_ref().map(|found| digest_path(&old, found)),
         link_warning: None,

@@ -103,6 +103,8 @@ pub(crate) fn stage(
         }
 
         let new = staging.add(&path)?;
+        // Keys that come and go would otherwise fill the state directory with copies.
+        new.is_disposable = before.replaces_expiring(new);
         check_replacement(plan, &owned, new, &staged.digests).map_err(|error| new.error(error))?;
         // Staging a removal writes nothing, so it would fail only once the change has begun.
         if plan.is_service() && path.content == Content::Absent && is_read_only(&path.dest) {
@@ -189,7 +191,10 @@ pub(crate) fn save_old_files(
     new: &[NewFile],
     is_installed: bool,
 ) -> Result<(), WriteError> {
-    for file in new.iter().filter(|file| !file.was_directory) {
+    for file in new
+        .iter()
+        .filter(|file| !file.was_directory && !file.is_disposable)
+    {
         let old: &Path = &locate_old(file, is_installed);
         // Another program may have removed the old file during the checks.
         if old.symlink_metadata().is_err() {

@@ -93,6 +93,7 @@ impl Displaced {
                 group: Some(group),
             },
             secrets: Vec::new(),
+            is_expiring: false,
         })
     }
 }

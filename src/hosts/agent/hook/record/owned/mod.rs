@@ -107,6 +107,9 @@ struct OwnedPath {
     incoming: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     displaced: Option<Displaced>,
+    /// The digest of the expiring key's value that the hook last wanted at this path.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    expiring: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -293,7 +296,18 @@ impl OwnedPaths {
         }
 
         self.name(plan, record, wanted, removals.index);
+        for file in wanted {
+            if let Some(path) = self.paths.get_mut(&file.dest) {
+                path.expiring = file.is_expiring.then(|| file.content.to_digest());
+            }
+        }
         removed
+    }
+
+    /// Returns whether `new` replaces or removes the unedited copy of an expiring key.
+    pub(crate) fn replaces_expiring(&self, new: &NewFile) -> bool {
+        let path = self.paths.get(&new.dest);
+        new.old_digest.is_some() && path.is_some_and(|path| path.expiring == new.old_digest)
     }
 
     /// Dates all paths before the first change, so that no undo in another history applies to them.
@@ -494,6 +508,7 @@ impl OwnedPath {
             resolved,
             created: None,
             is_adopted: false,
+            expiring: None,
             named_at_ms: now_ms,
             named_for: None,
             is_directory,

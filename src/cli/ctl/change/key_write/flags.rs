@@ -1,16 +1,11 @@
-//! The flags of the commands that write or remove keys, and the job that some of them start.
+//! The flags of the commands that write or remove keys.
 
 use clap::{Arg, ArgGroup, ArgMatches, Command};
 
-use oxetcd_fleet::history::{MESSAGE_BYTES_MAX, WantedKeys};
-
-use super::{Edit, KeyWrite, consent};
 use crate::change::ChangeFlags;
-use crate::change::apply::{JobFlags, NOW_HELP, UNDO_HELP, run_job};
-use crate::change::file::LoadedKeys;
+use crate::change::apply::{JobFlags, NOW_HELP, UNDO_HELP};
+use crate::frame::args;
 use crate::frame::open_cluster::{self, ALLOW_OPEN};
-use crate::frame::{args, session};
-use crate::{Exit, GlobalOptions};
 
 const WAIT: &str = "wait";
 const UNDO_ON_FAILURE: &str = "undo-on-failure";
@@ -86,18 +81,12 @@ pub(super) fn has_consent(matches: &ArgMatches) -> bool {
     is_set(matches, YES)
 }
 
-/// Returns whether a switch is given that only some of the commands have.
-fn is_set(matches: &ArgMatches, name: &str) -> bool {
-    matches!(matches.try_get_one(name), Ok(Some(&true)))
+pub(super) fn allows_open(matches: &ArgMatches) -> bool {
+    is_set(matches, ALLOW_OPEN)
 }
 
-/// Makes `write` one change, and waits for the hosts if the flags say so.
-pub(crate) fn run_change(
-    global: &GlobalOptions,
-    matches: &ArgMatches,
-    write: &KeyWrite<'_>,
-) -> Result<(), Exit> {
-    let flags = JobFlags {
+pub(super) fn read_job_flags(matches: &ArgMatches) -> JobFlags {
+    JobFlags {
         change: ChangeFlags {
             message: args::text(matches, MESSAGE).map(str::to_owned),
             wait: matches.get_flag(WAIT),
@@ -105,53 +94,10 @@ pub(crate) fn run_change(
         },
         undo_on_failure: matches.get_flag(UNDO_ON_FAILURE),
         now: matches.get_flag(NOW),
-    };
-    check_texts(flags.change.message.as_deref(), write)?;
-
-    let sets_ttl = |edit: &Edit| matches!(edit, Edit::Directory { expires: true, .. });
-    if flags.undo_on_failure && write.list_all_edits().any(sets_ttl) {
-        return Err(Exit::refused(
-            "an undo cannot remove the TTL of a directory, so nothing was changed: use --wait instead of --undo-on-failure",
-        ));
     }
-
-    let waits = flags.change.wait || flags.undo_on_failure;
-    let mut wanted = WantedKeys {
-        api: write.api,
-        file: String::from(if waits { WantedKeys::AWAITED } else { "" }),
-        ..WantedKeys::default()
-    };
-    if let ([Edit::Put { key, value, .. }], None) = (write.edits.as_slice(), write.request) {
-        let value = value.clone().unwrap_or_default().to_vec();
-        wanted.keys = vec![(String::from_utf8_lossy(key).into_owned(), value.into())];
-    }
-    let mut keys = LoadedKeys::of_command(wanted, write, is_secret(matches));
-    keys.allows_open = is_set(matches, ALLOW_OPEN);
-
-    // Outlast an election, as `apply` does. The client repeats only the requests for which that is safe.
-    let global = GlobalOptions {
-        is_patient: true,
-        ..global.clone()
-    };
-    if consent::is_needed(matches, write) {
-        session::run_v3(&global, async |session| consent::ask(session, write).await)?;
-    }
-    run_job(&global, flags, keys)
 }
 
-fn check_texts(message: Option<&str>, write: &KeyWrite<'_>) -> Result<(), Exit> {
-    if message.is_some_and(|message| message.len() > MESSAGE_BYTES_MAX) {
-        return Err(Exit::refused(format!(
-            "a message has at most {MESSAGE_BYTES_MAX} bytes"
-        )));
-    }
-
-    let is_binary =
-        |edit: &Edit| matches!(edit, Edit::Put { key, .. } if str::from_utf8(key).is_err());
-    if write.list_all_edits().any(is_binary) {
-        return Err(Exit::usage(
-            "with --wait, --undo-on-failure or -m, a key that gets a value must be UTF-8",
-        ));
-    }
-    Ok(())
+/// Returns whether a switch is given that only some of the commands have.
+fn is_set(matches: &ArgMatches, name: &str) -> bool {
+    matches!(matches.try_get_one(name), Ok(Some(&true)))
 }

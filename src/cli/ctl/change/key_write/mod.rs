@@ -3,6 +3,7 @@
 //! A command describes its write as a [`KeyWrite`]. With one of the `flags`, the write runs as a job of `apply`, with the
 //! same checks, queue, wait and output. Without them, the command calls [`prepare`], and sends its request itself.
 //!
+//! - `run` has both of these ways.
 //! - `stored` reads the keys that a write affects, and `plan` predicts its change.
 //! - `send` makes the command's own request a change in the history.
 //! - `consent` asks before a removal of watched keys.
@@ -10,18 +11,18 @@
 mod consent;
 pub(crate) mod flags;
 mod plan;
+mod run;
 mod send;
 mod stored;
 
 use bytes::Bytes;
-use clap::ArgMatches;
 use futures_util::future::LocalBoxFuture;
 
 use oxetcd_base::api::Api;
 
+pub(crate) use self::run::{prepare, run_change};
 pub(super) use self::send::{check_support, send_as_change};
 use crate::Exit;
-use crate::frame::open_cluster::{self, ALLOW_OPEN};
 use crate::frame::secret_write::mark_secret;
 use crate::frame::session::Session;
 
@@ -85,25 +86,6 @@ pub(crate) struct Sent {
     /// The index or revision of its last write, or else that of the store.
     pub(crate) index: u64,
     pub(crate) has_written: bool,
-}
-
-/// Asks for consent and marks the secrets, for a write that has none of the flags of a change. Call this before the write.
-pub(crate) async fn prepare(
-    session: &Session,
-    matches: &ArgMatches,
-    write: &KeyWrite<'_>,
-) -> Result<(), Exit> {
-    if consent::is_needed(matches, write) {
-        Box::pin(consent::ask(session, write)).await?;
-    }
-
-    if flags::is_secret(matches) {
-        if !matches.get_flag(ALLOW_OPEN) {
-            Box::pin(open_cluster::refuse(session, "this secret")).await?;
-        }
-        write.mark_secrets(session).await?;
-    }
-    Ok(())
 }
 
 impl<'a> KeyWrite<'a> {

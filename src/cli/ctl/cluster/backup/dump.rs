@@ -34,6 +34,9 @@ pub(crate) const FORMAT_WITH_BYTES: &str = "etcd-keys/3";
 /// The warning for a source with users or roles.
 pub(crate) const NO_USERS: &str = "users, roles and access control are not copied; set them up again with 'etcdctl user', 'role' and 'auth'";
 
+/// The number of levels that a member allows in a v2 key.
+pub(super) const LEVELS_MAX: usize = 128;
+
 /// Keys of the cluster itself, which no client may write.
 const CLUSTER: [&str; 4] = [
     "/_etcd/machines",

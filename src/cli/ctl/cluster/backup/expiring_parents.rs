@@ -8,9 +8,8 @@ use oxetcd_client::error_code::NOT_FOUND;
 use oxetcd_client::{Client, Error, Get};
 use oxetcd_site::keys_file::list_parents;
 
-use super::dump::Saved;
-use super::import::{LEVELS_MAX, is_refusal};
-use super::retry::retry;
+use super::dump::{LEVELS_MAX, Saved};
+use super::retry::{is_refusal, retry};
 use crate::Exit;
 use crate::frame::terminal::diff::to_safe_line;
 

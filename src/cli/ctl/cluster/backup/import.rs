@@ -10,14 +10,14 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use oxetcd_base::util::user_file::{self, MIB};
-use oxetcd_client::error_code::{self, NOT_A_FILE};
+use oxetcd_client::error_code::NOT_A_FILE;
 use oxetcd_client::{Client, Error, Put, Request, clean_key};
 use oxetcd_lifecycle::backup::Backup;
 use oxetcd_site::keys_file::list_parents;
 use oxetcd_system::host::{memory_limit, process, stderr};
 
-use super::dump::{Dump, FORMAT_WITH_BYTES, NO_USERS, Saved};
-use super::retry::retry;
+use super::dump::{Dump, FORMAT_WITH_BYTES, LEVELS_MAX, NO_USERS, Saved};
+use super::retry::{is_refusal, retry};
 use super::v3::order::Sequence;
 use super::v3::{self, Apis};
 use super::{etcd_snapshot, expiring_parents, marks, sites};
@@ -32,9 +32,6 @@ const FILE_BYTES_MAX: u64 = 4 << 30;
 
 /// The length limit of a v2 key. Percent-encoded, it still fits into the URL of a request.
 const KEY_BYTES_MAX: usize = 16 << 10;
-
-/// The number of levels that a member allows in a v2 key.
-pub(super) const LEVELS_MAX: usize = 128;
 
 /// The number of concurrent writes.
 const WRITES_MAX: usize = 64;
@@ -383,11 +380,6 @@ async fn continues_queues(client: &Client) -> bool {
         .ok();
     let json = response.and_then(|response| serde_json::from_slice::<Value>(&response.body).ok());
     json.is_some_and(|json| json["version"].as_u64() >= Some(2))
-}
-
-/// Returns whether the API refused a write for good.
-pub(super) fn is_refusal(error: &Error) -> bool {
-    matches!(error, Error::Api(error) if !error_code::is_temporary(error.error_code))
 }
 
 /// Writes a node, with retries. Returns the index of the write.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use oxetcd_base::util::backoff::Backoff;
+use oxetcd_client::{Error, error_code};
 
 /// The number of attempts for a write that fails for a temporary reason.
 const ATTEMPTS_MAX: u32 = 6;
@@ -24,4 +25,9 @@ pub(super) async fn retry<T, E, F: Future<Output = Result<T, E>>>(
         }
     }
     request().await
+}
+
+/// Returns whether the v2 API refused a request for good.
+pub(super) fn is_refusal(error: &Error) -> bool {
+    matches!(error, Error::Api(error) if !error_code::is_temporary(error.error_code))
 }

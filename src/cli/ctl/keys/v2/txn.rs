@@ -87,7 +87,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
 
     let global = &global.with_parameters(super::EXACT);
     if flags::is_change(matches) {
-        flags::run_change(global, matches, &write)?;
+        key_write::run_change(global, matches, &write)?;
     } else {
         session::run(global, async |session| {
             key_write::prepare(session, matches, &write).await?;

@@ -77,7 +77,7 @@ fn run_with(
         })
     };
     if flags::is_change(matches) {
-        return flags::run_change(global, matches, &read()?.describe());
+        return key_write::run_change(global, matches, &read()?.describe());
     }
 
     // As in 0.4, an unreachable cluster is reported before a missing key or value.

@@ -6,8 +6,8 @@ use clap::{ArgMatches, Command};
 use tokio::time::sleep;
 
 use oxetcd_base::proto::{
-    LeaseGrantRequest, LeaseKeepAliveRequest, LeaseLeasesRequest, LeaseRevokeRequest,
-    LeaseTimeToLiveRequest, ResponseHeader,
+    LeaseGrantRequest, LeaseKeepAliveRequest, LeaseLeasesRequest, LeaseTimeToLiveRequest,
+    ResponseHeader,
 };
 use oxetcd_base::util::escape::quote_go;
 use oxetcd_client::Client;
@@ -117,13 +117,6 @@ async fn grant(client: &Client, ttl: i64) -> Outcome<Report> {
     Ok(Report::line(line)
         .fields(format_fields(header, lease.id, lease.ttl))
         .json(json))
-}
-
-pub(super) async fn revoke(client: &Client, id: i64) -> Outcome<Report> {
-    let revoked = client.call(&LeaseRevokeRequest { id }).await;
-    let response = revoked.map_err(|error| Failure::from(error).during("revoke lease"))?;
-    let line = format!("lease {} revoked", format_lease(id));
-    Ok(Report::done(line, response.header))
 }
 
 /// Reads the times of a lease, and with `keys` its keys.

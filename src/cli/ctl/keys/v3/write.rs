@@ -8,10 +8,12 @@ use oxetcd_base::proto::{
     DeleteRangeRequest, LeaseRevokeRequest, OpRequest, OpResponse, PutRequest, RequestOp,
     ResponseHeader, ResponseOp, TxnRequest,
 };
+use oxetcd_client::Client;
 
 use super::failure::{Failure, Status};
 use super::print::{Format, Printer};
-use super::{Context, Outcome, lease};
+use super::report::Report;
+use super::{Context, Outcome, format_lease};
 use crate::change::key_write::{self, Edit, KeyWrite, Keys, Sent, WriteRequest, flags};
 use crate::frame::session::Session;
 use crate::{Exit, GlobalOptions, Output};
@@ -46,9 +48,16 @@ pub(super) fn run(context: &Context, matches: &ArgMatches, action: Action) -> Ou
             Action::Put(request) => write.printer.print(&client.call(request).await?),
             Action::Delete(request) => write.printer.print(&client.call(request).await?),
             Action::Transaction(request) => write.printer.print(&client.call(request).await?),
-            Action::Revoke(id) => lease::revoke(&client, *id).await?.print(write.printer),
+            Action::Revoke(id) => revoke(&client, *id).await?.print(write.printer),
         }
     })
+}
+
+async fn revoke(client: &Client, id: i64) -> Outcome<Report> {
+    let revoked = client.call(&LeaseRevokeRequest { id }).await;
+    let response = revoked.map_err(|error| Failure::from(error).during("revoke lease"))?;
+    let line = format!("lease {} revoked", format_lease(id));
+    Ok(Report::done(line, response.header))
 }
 
 /// Makes `write` a change. In etcd's mode too, the exit status is that of `apply`.
@@ -73,7 +82,7 @@ fn run_change(context: &Context, matches: &ArgMatches, write: &KeyWrite<'_>) -> 
         global.timeout = global.timeout.or(global.total_timeout.take());
     }
 
-    flags::run_change(&global, matches, write).map_err(|exit| Failure {
+    key_write::run_change(&global, matches, write).map_err(|exit| Failure {
         status: exit.code,
         ..exit.into()
     })

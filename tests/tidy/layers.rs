@@ -251,7 +251,7 @@ const SERDE_EDGES: &[&str] = &[
     "src/common/fleet/report",
     "src/common/client",
     "src/hosts/agent/announce/withhold.rs",
-    "src/hosts/agent/backups.rs",
+    "src/hosts/agent/backups/mod.rs",
     "src/hosts/agent/hook",
     "src/hosts/agent/reboot/pending.rs",
     "src/common/rollout/host/",

@@ -159,6 +159,11 @@ impl Service {
         self.handle.applied()
     }
 
+    /// Returns whether the cluster version allows a write to carry a note for the history.
+    pub(crate) fn accepts_notes(&self) -> bool {
+        self.applied().store.accepts_notes()
+    }
+
     /// Sends a health check to the thread that runs Raft, and waits for its response.
     pub(crate) async fn driver_health(&self) -> Result<DriverHealth, Refused> {
         self.handle.driver_health().await

@@ -55,7 +55,7 @@ pub(in crate::http) fn asks_for_change(headers: &HeaderMap) -> bool {
 fn read_note(api: &ApiState, caller: &Principal, headers: &HeaderMap) -> Option<Box<WriteNote>> {
     let header = headers.get(CHANGE_HEADER)?;
     // A member of the previous release could not decode the entry.
-    if !api.service.applied().store.accepts_notes() {
+    if !api.service.accepts_notes() {
         return None;
     }
     Some(Box::new(

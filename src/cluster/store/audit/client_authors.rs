@@ -7,6 +7,7 @@ use oxetcd_base::access::{Principal, site_layout};
 use oxetcd_base::api::Api;
 use oxetcd_fleet::rollout::history::ChangeHistory;
 
+use super::keys::StoredKey;
 use crate::Store;
 
 impl Store {
@@ -33,8 +34,16 @@ impl Store {
             })
     }
 
+    /// Returns whether a site's client may have written `stored`, the present version of `key`.
+    pub(super) fn may_be_of_client(&self, api: Api, key: &[u8], stored: &StoredKey) -> bool {
+        // A proof from before cluster version 11 may be that of a client, so it needs the history too.
+        let name = String::from_utf8_lossy(key);
+        self.is_open_to_clients(api, &name)
+            && !(self.is_proven(api, key, stored) && self.has_other_author(api, &name))
+    }
+
     /// Returns whether the history shows that somebody other than a site's client has last written `key`.
-    pub(super) fn has_other_author(&self, api: Api, key: &str) -> bool {
+    fn has_other_author(&self, api: Api, key: &str) -> bool {
         let last = self
             .list_changes(0)
             .find(|change| change.api == api && change.keys.contains_key(key));

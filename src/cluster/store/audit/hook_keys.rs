@@ -77,15 +77,9 @@ impl Store {
     }
 
     fn find_distrust(&self, api: Api, key: &[u8], stored: &StoredKey) -> Option<Distrust> {
-        // A proof from before cluster version 11 may be that of a client, so it needs the history too.
-        let is_proven = self.is_proven(api, key, stored);
-        let name = String::from_utf8_lossy(key);
-        let may_be_of_client = self.is_open_to_clients(api, &name)
-            && !(is_proven && self.has_other_author(api, &name));
-
-        if may_be_of_client {
+        if self.may_be_of_client(api, key, stored) {
             Some(Distrust::Client)
-        } else if is_proven {
+        } else if self.is_proven(api, key, stored) {
             None
         } else if !self.access.enabled {
             Some(Distrust::NoAccessControl)

@@ -222,7 +222,6 @@ impl AuditLog {
     pub(super) fn untrack(&mut self, api: Api, prefix: &str) {
         let known = self.prefixes_mut(api);
         known.tracked.remove_within(prefix);
-        known.secret.remove_within(prefix);
         known.remove_owners(prefix);
         self.watched_mut(api).exclude(prefix);
 

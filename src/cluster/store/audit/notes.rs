@@ -20,6 +20,13 @@ impl Store {
     pub(crate) fn find_note<'a>(&self, author: Option<&'a Author>) -> Option<&'a WriteNote> {
         author?.note.as_deref().filter(|_| self.accepts_notes())
     }
+
+    /// Returns a copy of the store if `author` asks for an automatic undo. Only the record of a write
+    /// tells whether it can be undone, so a refusal returns to this copy.
+    pub(super) fn save_if_guarded(&self, author: Option<&Author>) -> Option<Self> {
+        let note = self.find_note(author)?;
+        note.undo_as.is_some().then(|| self.clone())
+    }
 }
 
 impl AuditRecord {

@@ -18,7 +18,7 @@ use super::log::{PREFIXES_MAX, PrefixOwner};
 use super::plan::{check_prefix, refuse};
 use super::prefixes::{is_at_or_below, to_shown};
 use super::record::{AuditRecord, has_values};
-use crate::migrate::Feature;
+use crate::migrate::{Feature, Rule};
 use crate::mvcc::{self, Op, Operation};
 use crate::{Alarm, Command, CommandId, Content, Event, Path, Store};
 
@@ -122,6 +122,9 @@ impl Store {
             }
             HistoryOperation::Untrack(TrackedPrefix { prefix, .. }) => {
                 self.drop_stale_proofs(api);
+                if self.untrack_removes_marks(api, prefix) {
+                    self.audit.prefixes_mut(api).secret.remove_within(prefix);
+                }
                 self.audit.untrack(api, prefix);
                 result.id = self.record_action(describe("untrack", prefix), author, id);
             }
@@ -135,13 +138,31 @@ impl Store {
         self.refresh_sites();
     }
 
+    /// Returns whether an untrack of `prefix` removes the marks of secrets. It does so only if it
+    /// can mean nothing else, because an opt-out must not reveal the values that it is to protect.
+    fn untrack_removes_marks(&self, api: Api, prefix: &str) -> bool {
+        if !self.follows(Rule::UntrackOnlyErases) {
+            return true;
+        }
+
+        let secret = &self.audit.head.prefixes[api as usize].secret;
+        let names_mark = secret.find_enclosing(prefix) == Some(prefix);
+        let stops_recording = self.audit.tracked(api).clone().remove_within(prefix)
+            || self.audit.watched[api as usize].can_exclude(prefix);
+        names_mark && !stops_recording && !self.has_erasable_values(api, prefix)
+    }
+
     /// Tracks the prefixes or the single key of an apply. Returns those that were not tracked before.
     fn track_applied_keys(&mut self, wanted: &WantedKeys) -> Vec<String> {
+        // The writer of one key must not end an administrator's opt-out.
+        let recorded = self.audit.recorded(wanted.api);
+        let single_key = (wanted.single_key()).filter(|key| !recorded.excludes(key.as_bytes()));
+
         let tracked = &mut self.audit.prefixes_mut(wanted.api).tracked;
         let mut added = wanted.prefixes.clone();
         added.retain(|prefix| tracked.insert_prefix(prefix));
 
-        if let Some(key) = wanted.single_key()
+        if let Some(key) = single_key
             && tracked.single_keys().len() < PREFIXES_MAX
             && tracked.insert_key(key)
         {
@@ -342,7 +363,7 @@ impl Store {
             None if self.accepts(Feature::SecretKeys) && secret.clone().remove_within(prefix) => {
                 return Ok(());
             }
-            None if watched.overlaps(prefix) || self.has_restricted_values(api, prefix) => {
+            None if watched.overlaps(prefix) || self.has_erasable_values(api, prefix) => {
                 return Ok(());
             }
             Some(outer) => format!(
@@ -357,13 +378,15 @@ impl Store {
         Err(refuse(prefix, &reason))
     }
 
-    /// Returns whether a record has a value at or below `prefix` that nobody has asked to record.
-    fn has_restricted_values(&self, api: Api, prefix: &str) -> bool {
+    /// Returns whether a record has a value at or below `prefix`, as a reason to untrack it.
+    fn has_erasable_values(&self, api: Api, prefix: &str) -> bool {
+        if !self.follows(Rule::UntrackOnlyErases) {
+            return false;
+        }
+
         let records = self.list_key_records(0).filter(|record| record.api == api);
         let mut diffs = records.flat_map(|record| record.keys);
-        diffs.any(|diff| {
-            diff.is_restricted && has_values(&diff) && is_at_or_below(&diff.key, prefix)
-        })
+        diffs.any(|diff| has_values(&diff) && is_at_or_below(&diff.key, prefix))
     }
 
     fn check_tracked_count(&self, api: Api, added: &[String]) -> Result<(), ChangeRefusal> {

@@ -16,7 +16,7 @@ use super::log::PREFIXES_MAX;
 use super::prefixes::{PrefixSet, is_at_or_below, list_ancestors, to_shown};
 use super::record::{AuditRecord, RECORD_BYTES_MAX, weigh};
 use crate::encoding::hash;
-use crate::migrate::Feature;
+use crate::migrate::{Feature, Rule};
 use crate::tree::reserved;
 use crate::{Path, Store};
 
@@ -157,7 +157,11 @@ impl Store {
         if !is_hook || !self.can_prove(caller) {
             return None;
         }
-        if self.is_proven(wanted.api, key, stored) && !self.awaits_apply(wanted.api, key) {
+
+        let is_trusted = self.is_proven(wanted.api, key, stored)
+            && !(self.follows(Rule::ClientsLeaveNoProofs)
+                && self.may_be_of_client(wanted.api, key, stored));
+        if is_trusted && !self.awaits_apply(wanted.api, key) {
             return None;
         }
 

@@ -55,6 +55,7 @@ impl Store {
         let recorded = self.audit.recorded(api);
         if recorded.tracked.single_keys().len() >= PREFIXES_MAX
             && !recorded.contains(key.as_bytes())
+            && !recorded.excludes(key.as_bytes())
         {
             return Err(ChangeRefusal::Invalid(format!(
                 "at most {PREFIXES_MAX} single keys can be tracked: let root track a common parent, or untrack some, with etcdctl history"

@@ -18,6 +18,9 @@ use crate::migrate::Rule;
 /// Maximum number of keys listed in the error of a refused undo.
 const NAMED_MAX: usize = 20;
 
+/// Maximum number of keys in a change that can be undone.
+const UNDONE_KEYS_MAX: usize = COMPARED_MAX + APPLY_KEYS_MAX;
+
 /// The keys of a change, sorted by what its undo can do with them.
 #[derive(Default)]
 struct Inversion {
@@ -102,9 +105,12 @@ impl Store {
             }
 
             let current = self.find_stored(api, &diff.key);
-            let has_expired =
-                diff.is_temporary && current.is_none() && self.follows(Rule::UndoNamesOmissions);
-            if current.as_ref().map(|stored| &stored.value) != diff.after.as_ref() && !has_expired {
+            // Neither the expiry of a key nor a further expiring value is a change to undo first.
+            let is_still_fact = diff.is_temporary
+                && current.as_ref().is_none_or(|stored| stored.is_temporary)
+                && self.follows(Rule::UndoNamesOmissions);
+            if current.as_ref().map(|stored| &stored.value) != diff.after.as_ref() && !is_still_fact
+            {
                 inversion.changed.push(diff);
                 continue;
             }
@@ -157,7 +163,7 @@ impl Store {
             ))
         } else if record.is_partial() && !(can_restore_part && request.force) {
             Err(cannot(&describe_lost_values(&record, can_restore_part)))
-        } else if record.keys.len() > COMPARED_MAX + APPLY_KEYS_MAX {
+        } else if record.keys.len() > UNDONE_KEYS_MAX {
             Err(cannot(
                 "it has too many keys for one step; etcdctl history --show prints their values",
             ))
@@ -188,6 +194,15 @@ impl Store {
             owned.is_some_and(|owned| owned.iter().all(|(key, _)| removed.contains(&key[..])))
         });
         emptied.map(|prefix| to_shown(prefix).to_owned())
+    }
+}
+
+impl AuditRecord {
+    /// Returns whether an undo can restore every permanent key of this write.
+    pub(super) fn can_be_undone_whole(&self) -> bool {
+        let mut omissions = self.omissions.keys.iter();
+        let lacks_values = omissions.any(|omission| omission.cause == OmissionCause::ValueNotKept);
+        !lacks_values && !self.is_partial() && self.keys.len() <= UNDONE_KEYS_MAX
     }
 }
 

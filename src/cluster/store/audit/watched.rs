@@ -59,10 +59,15 @@ impl Watched {
             || keys.any(|key| is_at_or_below(key.as_bytes(), prefix))
     }
 
+    /// Returns whether an opt-out at `prefix` would add an exclusion.
+    pub(super) fn can_exclude(&self, prefix: &str) -> bool {
+        self.overlaps(prefix) && !self.is_excluded(prefix.as_bytes())
+    }
+
     /// Opts out at and below `prefix`. A hook that is installed later is protected as usual, unless
     /// another one watches such keys now.
     pub(super) fn exclude(&mut self, prefix: &str) {
-        if self.overlaps(prefix) {
+        if self.can_exclude(prefix) {
             self.excluded.insert(prefix);
         }
     }

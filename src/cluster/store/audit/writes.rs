@@ -18,7 +18,7 @@ use super::record::{AuditRecord, RECORD_BYTES_MAX, weigh};
 use crate::migrate::Rule;
 use crate::mvcc::{self, Op, Operation, Reply};
 use crate::tree::reserved;
-use crate::{Command, CommandId, Error, Event, Outcome, Path, Stamped, Store};
+use crate::{Code, Command, CommandId, Error, Event, Outcome, Path, Stamped, Store};
 
 /// The size up to which a record takes values. The rest of it is for the names of further keys.
 const VALUES_BYTES_MAX: usize = RECORD_BYTES_MAX / 4 * 3;
@@ -39,6 +39,7 @@ impl Store {
         }
 
         let is_noted = self.find_note(author).is_some();
+        let saved = self.save_if_guarded(author);
 
         // Save the old state, so that the audit record can show what changed.
         let old_node = command.path().and_then(|path| self.tree.get(path)).cloned();
@@ -80,10 +81,30 @@ impl Store {
             .collect();
         self.select_keys(Api::V2, &mut paths, is_noted, |path| path.text().as_bytes());
 
+        let is_expiry = matches!(command, Command::Expire);
+        let names_omissions = !is_expiry && self.follows(Rule::UndoNamesOmissions);
+        let old_nodes = earlier.as_ref().unwrap_or(self.tree.nodes());
+        let had_expiring_directory = |path: &Path| {
+            let mut ancestors = path.ancestors_and_self();
+            ancestors.any(|ancestor| {
+                old_nodes
+                    .get(&ancestor)
+                    .is_some_and(|node| node.deadline.is_some())
+            })
+        };
+
         let written = paths.iter().map(|&path| {
             let before = (earlier.as_ref()).map_or(old_node.as_ref(), |nodes| nodes.get(path));
-            let [before, after] =
+            let [mut before, after] =
                 [before, self.tree.get(path)].map(|node| node.and_then(StoredKey::from_node));
+
+            // An undo would bring a removed key back without the TTL of its directory.
+            if let Some(old) = &mut before
+                && after.is_none()
+                && names_omissions
+            {
+                old.is_temporary |= had_expiring_directory(path);
+            }
             WrittenKey {
                 key: path.text().into(),
                 before,
@@ -92,7 +113,6 @@ impl Store {
         });
         let written = written.collect();
 
-        let is_expiry = matches!(command, Command::Expire);
         let action = if is_expiry {
             AuditRecord::EXPIRY
         } else {
@@ -103,8 +123,7 @@ impl Store {
         record.created_directory = created_directory;
 
         if let Some(nodes) = &earlier
-            && !is_expiry
-            && self.follows(Rule::UndoNamesOmissions)
+            && names_omissions
         {
             let is_removed_directory = |path: &Path| {
                 nodes.get(path).is_some_and(|node| node.is_directory()) && !self.contains(path)
@@ -112,6 +131,18 @@ impl Store {
             let empty = list_leaves(&paths).filter(|path| is_removed_directory(path));
             let names = empty.map(|path| path.text().into());
             (record.omissions).extend(names, OmissionCause::EmptyDirectory);
+        }
+
+        if let Some(saved) = saved
+            && !record.can_be_undone_whole()
+        {
+            *self = saved;
+            events.truncate(first);
+            return Err(Error {
+                code: Code::InvalidField,
+                cause: mvcc::Error::NotUndoable.to_string(),
+                index: self.index,
+            });
         }
         self.append_write(record, since, author, entry.id);
         Ok(outcome)
@@ -159,6 +190,7 @@ impl Store {
         }
 
         let is_noted = self.find_note(author).is_some();
+        let saved = self.save_if_guarded(author);
         let earlier = self.keyspace().revision();
         let reply = self.execute_v3(operation)?;
 
@@ -184,6 +216,12 @@ impl Store {
             Authorship::ChangedValues
         };
         let record = self.settle_write(Api::V3, "write", written, authorship, is_noted);
+        if let Some(saved) = saved
+            && !record.can_be_undone_whole()
+        {
+            *self = saved;
+            return Err(mvcc::Error::NotUndoable);
+        }
         self.append_write(record, earlier.unsigned_abs(), author, id);
         Ok(reply)
     }

@@ -48,6 +48,8 @@ pub(crate) enum Rule {
     UndoNamesOmissions,
     /// A write that may come from a site's client leaves no proof.
     ClientsLeaveNoProofs,
+    /// An untrack erases any recorded value, and keeps the marks of secrets.
+    UntrackOnlyErases,
 }
 
 impl Rule {
@@ -69,7 +71,8 @@ impl Rule {
             Self::LastChangesAreRetained
             | Self::WritesAreRecordedWhole
             | Self::UndoNamesOmissions
-            | Self::ClientsLeaveNoProofs => ClusterVersion::V11,
+            | Self::ClientsLeaveNoProofs
+            | Self::UntrackOnlyErases => ClusterVersion::V11,
         }
     }
 }

@@ -49,6 +49,10 @@ pub enum Error {
     GuestRole,
     #[error("too many or too long ranges: a role has up to 1000, with keys of up to 4096 bytes")]
     TooManyGrants,
+    #[error(
+        "nothing was written, because an automatic undo could not restore all keys: the write is too large for the history, or includes untracked keys; split it, or omit --undo-on-failure"
+    )]
+    NotUndoable,
 }
 
 impl From<NoRights> for Error {
@@ -71,7 +75,8 @@ impl From<Error> for Status {
             | Error::DuplicateKey
             | Error::UserEmpty
             | Error::GuestRole
-            | Error::TooManyGrants => Code::InvalidArgument,
+            | Error::TooManyGrants
+            | Error::NotUndoable => Code::InvalidArgument,
             Error::Compacted | Error::FutureRevision | Error::TtlTooLarge => Code::OutOfRange,
             Error::NotEnabled
             | Error::LeaseExists

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use oxetcd_base::access::GUEST;
+use oxetcd_base::access::{GUEST, Permissions};
 use oxetcd_fleet::hook_keys::{Distrust, HookPrefixes};
 
 use super::*;
@@ -103,6 +103,35 @@ fn an_apply_of_the_same_value_writes_an_unproven_hook_once() {
 
         site.undo(rewrite).expect("undone");
         assert_eq!(site.distrust(), UNPROVEN);
+    }
+}
+
+#[test]
+fn an_apply_rewrites_a_hook_beside_a_client_if_the_history_lacks_its_author() {
+    for (version, expected) in [
+        (ClusterVersion::V10, Some(Distrust::Client)),
+        (ClusterVersion::V11, None),
+    ] {
+        let mut site = Site::without_guests(Api::V2);
+        site.store.upgrade(version);
+        site.change_rules(Change::CreateRole {
+            name: "shop.client.ci".to_owned(),
+            permissions: Permissions {
+                read: BTreeSet::new(),
+                write: ["/s/*".to_owned()].into(),
+            },
+        });
+        site.apply_hook(Principal::Root, "good");
+        assert_eq!(site.distrust(), None);
+
+        // Evict all records.
+        site.store.audit.queues = std::sync::Arc::default();
+        site.store.audit.changes_by_keys.clear();
+        assert_eq!(site.distrust(), Some(Distrust::Client));
+
+        site.apply_hook(Principal::Root, "good");
+        assert_eq!(site.distrust(), expected);
+        assert_eq!(site.apply_hook(Principal::Root, "good"), 0);
     }
 }
 

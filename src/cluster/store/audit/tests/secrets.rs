@@ -38,3 +38,41 @@ fn a_mark_outside_the_tracked_prefixes_can_be_removed() {
         assert!(!site.store.audit.is_marked(api, b"/t/a"));
     }
 }
+
+#[test]
+fn an_untrack_keeps_a_mark_unless_it_names_the_mark_and_has_nothing_else_to_do() {
+    for api in APIS {
+        for (version, prefix, expected) in [
+            (ClusterVersion::V10, "/t", &[false][..]),
+            (ClusterVersion::V11, "/t", &[true, true]),
+            (ClusterVersion::V11, "/t/a", &[true, false]),
+        ] {
+            let mut site = Site::at(version, api);
+            mark(&mut site).expect("marked");
+            site.change("/t/a", "hunter2");
+
+            for is_marked in expected {
+                site.order(HistoryOperation::Untrack(site.prefix(prefix)))
+                    .expect("untracked");
+                assert_eq!(site.store.audit.is_marked(api, b"/t/a"), *is_marked);
+            }
+        }
+    }
+}
+
+#[test]
+fn the_opt_out_of_a_watched_key_keeps_its_mark() {
+    for api in APIS {
+        let mut site = Site::watching(api);
+        let key = "/s/w/a".to_owned();
+        site.order(HistoryOperation::MarkSecret(SecretKey { api, key }))
+            .expect("marked");
+
+        for is_marked in [true, false] {
+            site.order(HistoryOperation::Untrack(site.prefix("/s/w/a")))
+                .expect("untracked");
+            site.reopen();
+            assert_eq!(site.store.audit.is_marked(api, b"/s/w/a"), is_marked);
+        }
+    }
+}

@@ -28,7 +28,7 @@ impl Site {
     }
 
     /// Does the same, and returns the ID of the change.
-    fn change(&mut self, key: &str, value: &str) -> u64 {
+    pub(super) fn change(&mut self, key: &str, value: &str) -> u64 {
         self.set(key, value).expect("applied").id.expect("a change")
     }
 

@@ -11,7 +11,7 @@ use super::*;
 
 impl Site {
     /// Returns one in which a hook watches `/s/w` and the keys below it, and which keeps its events.
-    fn watching(api: Api) -> Self {
+    pub(super) fn watching(api: Api) -> Self {
         let mut site = Self::at(ClusterVersion::V11, api);
         site.store = image::decode(&site.to_image(), HistoryLimits::default()).expect("valid");
         site.watch("/s/w", true);
@@ -144,6 +144,55 @@ fn a_ttl_over_a_permanent_key_is_undone_before_and_after_its_expiry() {
             site.undo(2).expect("undone");
             assert_eq!(site.read()["/s/w/a"], "good");
         }
+    }
+}
+
+#[test]
+fn a_ttl_over_a_permanent_key_is_undone_after_further_expiring_values() {
+    for api in APIS {
+        for (ttl, expected) in [(TTL, "base"), (None, "later")] {
+            let mut site = Site::watching(api);
+            site.put("/s/w/a", "base", None);
+            site.put("/s/w/a", "trial", TTL);
+            site.put("/s/w/a", "later", ttl);
+
+            assert_eq!(site.undo(2).is_ok(), ttl.is_some());
+            assert_eq!(site.read()["/s/w/a"], expected);
+        }
+    }
+}
+
+#[test]
+fn an_undo_does_not_restore_the_keys_of_an_expiring_directory() {
+    let mut site = Site::watching(Api::V2);
+    site.put("/s/w/a", "1", None);
+    site.run(&Command::Set {
+        path: path("/s/w/host"),
+        content: Content::Directory,
+        ttl: TTL,
+    });
+    site.put("/s/w/host/deep/port", "80", None);
+    site.remove_all("/s");
+
+    let scope = KeyScope::below(Api::V2, ["/s/w"]);
+    assert!(!(site.store).has_unrecorded_permanent_change(&scope, 0, u64::MAX));
+
+    site.undo(site.store.last_change_id()).expect("undone");
+    assert_eq!(Vec::from_iter(site.read().into_keys()), ["/s/w/a"]);
+    let fact = ("/s/w/host/deep/port".to_owned(), OmissionCause::Expiring);
+    assert_eq!(site.list_omissions(), [fact]);
+}
+
+#[test]
+fn the_apply_of_one_key_does_not_end_its_opt_out() {
+    for api in APIS {
+        let mut site = Site::watching(api);
+        site.order(HistoryOperation::Untrack(site.prefix("/s/w/private")))
+            .expect("untracked");
+
+        let id = site.change("/s/w/private", "1");
+        site.put("/s/w/private", "hunter2", None);
+        assert_eq!(site.store.last_change_id(), id);
     }
 }
 

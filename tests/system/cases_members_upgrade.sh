@@ -3,10 +3,14 @@
 #
 # shellcheck shell=bash
 
-# older_print_document: print the cloud-config of the guide to three hosts, as the previous release's package has it.
-older_print_document() {
+# older_print_file NAME: print a file of the guide to three hosts, as the previous release's package has it.
+older_print_file() {
   dpkg-deb --fsys-tarfile "$SYSTEM_PREVIOUS_DEB" | tar -xO ./usr/share/doc/oxetcd/docs/start/three-hosts.md |
-    awk '/^```/ { is_inside = /user-data.yaml/; next } is_inside' |
+    awk -v name="$1" '/^```/ { is_inside = $2 == name; next } is_inside'
+}
+
+older_print_document() {
+  older_print_file user-data.yaml |
     sed -e "s/10.0.0.1/$(host_address h1)/; s/10.0.0.2/$(host_address h2)/; s/10.0.0.3/$(host_address h3)/" \
       -e "s/@SECRET@/$(openssl rand -hex 32)/"
 }
@@ -215,6 +219,9 @@ case_older_members() { # optional
   done
   for host in h1 h2 h3; do host_wait "$host"; done
 
+  within 60 host_run h1 'etcdctl cluster-health && etcdctl host list | grep -c "hooks-from: up to date" | grep -x 3'
+  older_print_file hooks.yaml >"$(host_disk h1)/root/hooks.yaml"
+  print_failure 0 host_run h1 etcdctl apply /root/hooks.yaml --wait >/dev/null
   within 60 older_is_settled
   host_run h1 'etcdctl set /message hello --wait; etcdctl set /config/app/port 8080 --wait' >/dev/null 2>&1
   within 60 older_is_settled

@@ -41,7 +41,7 @@ shop_deploy_version() {
 shop_print_effects() {
   local host
   shop_print_all_starts
-  host_run h4 'systemctl show -P ExecReload nginx; stat -c "%n %i %a %y" /etc/nginx/conf.d/shop.conf'
+  host_run h4 'journalctl -q -u nginx -o cat | grep -c ^Reload; stat -c "%n %i %a %y" /etc/nginx/conf.d/shop.conf'
   for host in h2 h3; do host_run "$host" 'stat -c "%n %i %a %y" /etc/systemd/system/shop.service /srv/shop/index.html'; done
   older_print_halts
 }

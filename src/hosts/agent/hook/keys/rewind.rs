@@ -34,6 +34,12 @@ enum PastSource {
     History,
 }
 
+const PAST_SOURCES: [PastSource; 3] = [
+    PastSource::Store,
+    PastSource::RecentStore,
+    PastSource::History,
+];
+
 /// Reads the watched keys as they were at the earlier version `wanted`. Returns `None` if that
 /// version can no longer be reconstructed. Only the permanent keys of the result are reliable, unless
 /// the version's digest covers all keys.
@@ -47,25 +53,8 @@ pub(crate) async fn read_past(
         .await
         .ok()?;
 
-    for source in [
-        PastSource::Store,
-        PastSource::RecentStore,
-        PastSource::History,
-    ] {
-        let mut parts = present.clone();
-        for (part, subject) in parts.iter_mut().zip(subjects) {
-            // If rewinding fails or times out, continue with `part` as it is, because its keys
-            // might not have changed since `wanted`. The digest comparison below rejects wrong
-            // values.
-            let _ = timeout(
-                SETTLE_MAX,
-                rewind(client, subject, part, source, wanted.index, scope),
-            )
-            .await;
-            part.index = wanted.index;
-        }
-
-        let tree = Tree::join(parts);
+    for source in PAST_SOURCES {
+        let tree = rewind_parts(client, subjects, &present, source, wanted.index, scope).await;
         let identified = match scope {
             TurnScope::Releases => tree.without_expiring(),
             TurnScope::Everything => tree.clone(),
@@ -82,6 +71,56 @@ pub(crate) async fn read_past(
         }
     }
     None
+}
+
+/// Returns the permanent keys that each source gives for `index`. The caller must verify them, because a source may
+/// have missed a write.
+pub(crate) async fn list_past_candidates(
+    client: &Arc<Client>,
+    subjects: &[Subject],
+    index: u64,
+) -> Vec<Tree> {
+    let Ok(present) = read_parts(client, subjects, 0, &[], &mut Warnings::default()).await else {
+        return Vec::new();
+    };
+
+    let mut candidates = Vec::new();
+    for source in PAST_SOURCES {
+        candidates.push(
+            rewind_parts(
+                client,
+                subjects,
+                &present,
+                source,
+                index,
+                TurnScope::Releases,
+            )
+            .await,
+        );
+    }
+    candidates
+}
+
+async fn rewind_parts(
+    client: &Arc<Client>,
+    subjects: &[Subject],
+    present: &[Tree],
+    source: PastSource,
+    index: u64,
+    scope: TurnScope,
+) -> Tree {
+    let mut parts = present.to_vec();
+    for (part, subject) in parts.iter_mut().zip(subjects) {
+        // If rewinding fails or times out, continue with `part` as it is, because its keys might not
+        // have changed since `index`. The caller rejects wrong values.
+        let _ = timeout(
+            SETTLE_MAX,
+            rewind(client, subject, part, source, index, scope),
+        )
+        .await;
+        part.index = index;
+    }
+    Tree::join(parts)
 }
 
 async fn rewind(

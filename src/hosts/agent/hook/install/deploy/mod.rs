@@ -4,6 +4,7 @@
 //! - `stage` prepares the changes to the paths.
 //! - `apply` replaces the files.
 //! - `release` keeps the release that last passed and the facts, and `passed` renders them together.
+//! - `migrate` finds that release if 0.9.0 has not recorded it.
 //! - `runner` runs commands, and `error` has the reasons for a failure.
 //! - `file_checks` runs the `check` commands on the new files.
 //! - `activate` runs the hook's command and `verify`.
@@ -27,6 +28,7 @@ mod error;
 mod failure;
 pub(crate) mod file_checks;
 mod good_files;
+mod migrate;
 pub(crate) mod observer;
 mod passed;
 pub(crate) mod process;

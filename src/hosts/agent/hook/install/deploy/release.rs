@@ -23,6 +23,8 @@ pub(crate) struct KnownKeys {
     /// The digest of the facts that this process has last saved. An earlier one may have saved them
     /// on the disk, before the hook had a file on a tmpfs.
     saved_facts: String,
+    /// Whether this process has searched for a release that was never recorded.
+    has_searched: bool,
 }
 
 /// The keys that must be saved before the files are replaced.
@@ -39,6 +41,7 @@ impl KnownKeys {
             saved: None,
             facts: facts::load(plan, record),
             saved_facts: String::new(),
+            has_searched: false,
         }
     }
 
@@ -112,6 +115,10 @@ impl Applier {
         let passed = self.record.ledger.passed.as_ref();
         if passed.is_some_and(|passed| passed.has_release_of(&basis.digests)) {
             self.keys.passed = Some(Arc::clone(&basis.release));
+        } else if passed.is_none() {
+            if self.keys.has_facts() && !std::mem::replace(&mut self.keys.has_searched, true) {
+                Box::pin(self.recover_passed_release(latest)).await;
+            }
         } else if self.keys.has_facts() {
             // Only that release tells which expiring keys replace permanent ones. A refresh reports an error.
             let _ = Box::pin(self.find_passed_release()).await;

@@ -385,6 +385,10 @@ def test_hooks_follow_a_failover_with_their_recorded_releases_and_stay_halted(pr
     commands = fleet.folder / "commands"
     expected = [f"{host} {hook} second pg3" for host in ("w1", "w2") for hook in ("edited", "implied", "leased", "plain", "written")]
     wait_for(lambda: set(expected) <= set(commands.read_text().splitlines()), "both hosts follow each primary")
+
+    # A whole rollout gives the halted hooks of both hosts the time to act.
+    member.ctl("v3", "put", "/config/leased/value", "third", "--wait")
+    expected = sorted([*expected, "w1 leased third pg3", "w2 leased third pg3"])
     assert sorted(commands.read_text().splitlines()) == expected
     assert list_halts(read_rollouts(member)) == halts
 

@@ -63,6 +63,10 @@ pub(crate) struct RenderRecord {
     /// The digest of the facts that were last installed, which are in `NAME.facts`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(crate) facts: String,
+    /// The state of the permanent keys of a change that was open at the upgrade from 0.9.0, and the
+    /// state by which its rollout knows that change.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) earlier_state: Option<[String; 2]>,
     /// Whether files were replaced and the command has not succeeded since.
     pub(crate) is_command_pending: bool,
     /// The digest that each file had before the pending change. A file is backed up only if it

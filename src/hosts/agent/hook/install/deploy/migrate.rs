@@ -43,9 +43,36 @@ impl Applier {
                 };
                 let rendered = Box::pin(rendering.render_content(&self.client)).await;
                 if let (Some(basis), true) = (&rendered.basis, self.has_files_of(&rendered)) {
+                    // 0.9.0 has counted the facts in the state of such a hook.
+                    if let (Some(present), false) = (&latest.basis, facts.0.is_empty()) {
+                        let states = [
+                            present.digests.permanent.clone(),
+                            plan.to_state(&present.tree),
+                        ];
+                        self.record.earlier_state = Some(states);
+                    }
                     return self.keep_release(basis).await;
                 }
             }
+        }
+    }
+
+    /// Gives `latest` the state that 0.9.0 has reported for its permanent keys, until they pass or change. A halt
+    /// would take any other state for a correction.
+    pub(crate) fn keep_earlier_state(&mut self, latest: &mut Prepared) {
+        let record = &mut self.record;
+        let Some([permanent, earlier]) = &record.earlier_state else {
+            return;
+        };
+
+        let passed = record.ledger.passed.as_ref();
+        let has_passed = passed.is_some_and(|passed| passed.permanent == *permanent);
+        let present = latest.basis.as_ref();
+        let has_changed = present.is_some_and(|present| present.digests.permanent != *permanent);
+        if has_passed || has_changed {
+            record.earlier_state = None;
+        } else if latest.state == *permanent {
+            latest.state.clone_from(earlier);
         }
     }
 

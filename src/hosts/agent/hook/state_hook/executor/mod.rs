@@ -358,7 +358,7 @@ impl Executor {
     /// - If identical files were deferred because the rollout is halted, `latest` is deferred too.
     /// - Otherwise, if the cluster was replaced by one that lacks the hook's keys, `latest` is
     ///   discarded.
-    async fn accept(&mut self, latest: Prepared) {
+    async fn accept(&mut self, mut latest: Prepared) {
         // The rendering has looked up the host's address, which a site's probe needs.
         if self.applier.plan.is_service() {
             self.applier.refresh_context();
@@ -368,6 +368,7 @@ impl Executor {
         self.is_held = latest.hold.is_some();
         if !self.is_held {
             Box::pin(self.applier.follow_facts(&latest)).await;
+            self.applier.keep_earlier_state(&mut latest);
             if let Some(balancer) = &mut self.applier.balancer {
                 balancer.accept_cluster(latest.removals.cluster.as_ref());
             }

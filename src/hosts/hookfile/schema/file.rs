@@ -19,7 +19,6 @@ use oxetcd_template::confd::conversion::is_converted;
 use oxetcd_template::watched::subject::Subject;
 
 use super::field::{self, Expected, OnFailure, Reader};
-use super::guards::{self, WrittenGuards};
 use super::keys::HookKind::{self, Any, Events, State};
 use super::keys::{ACTIONS, HOOK_KEYS, names};
 use super::path_item::{self, PathItem};
@@ -28,6 +27,7 @@ use super::site_settings::SiteSettings;
 use super::template::{self, Check, Template, TemplateText};
 use super::turn::{self, TurnSettings};
 use super::unit_action::{self, UnitAction};
+use super::written_guards::{self, WrittenGuards};
 use crate::schema::wait::Wait;
 
 /// The maximum number of unknown settings that are reported for one hook file.
@@ -577,7 +577,7 @@ impl Fields<'_> {
 
         let retries = self.optional("retry", field::count);
         let keeps_failures = !is_by_state && on_failure.is_none();
-        let rollout = self.optional("rollout", guards::rollout);
+        let rollout = self.optional("rollout", written_guards::rollout);
 
         let template_dests = templates.iter().map(|template| template.dest.clone());
         let dests = template_dests.chain(paths.iter().map(|item| item.dest.clone()));

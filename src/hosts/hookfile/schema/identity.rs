@@ -15,13 +15,13 @@ use oxetcd_fleet::rollout::MinHealthy;
 
 use super::field::OnFailure;
 use super::file::Hook;
-use super::guards::Rollout;
 use super::literal::quote;
 use super::path_item::{PathItem, PathKind};
 use super::settings::{FileSettings, OnDrift, VarsKey};
 use super::template::{Check, Syntax, Template, TemplateText};
 use super::turn::{ShowOutput, TurnSettings};
 use super::unit_action::UnitAction;
+use super::written_guards::Rollout;
 use crate::schema::wait::Wait;
 
 impl Hook {

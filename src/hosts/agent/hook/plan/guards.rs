@@ -1,25 +1,8 @@
-//! Answers what a plan's guards cover, and remembers why a host cannot take the turns of its hook.
+//! Answers what a plan's guards cover.
 
-use std::sync::{Arc, Mutex};
-
-use oxetcd_base::util::mutex::lock;
 use oxetcd_rollout::host::release::TurnScope;
 
 use super::state::StatePlan;
-
-/// The reason why this host takes no turns, while the cluster refuses them. Clones share their value.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct TurnRefusal(Arc<Mutex<Option<String>>>);
-
-impl TurnRefusal {
-    pub(crate) fn find(&self) -> Option<String> {
-        lock(&self.0).clone()
-    }
-
-    pub(crate) fn set(&self, reason: Option<String>) {
-        *lock(&self.0) = reason;
-    }
-}
 
 impl StatePlan {
     /// Returns whether the host may have to run an older release than the present one.

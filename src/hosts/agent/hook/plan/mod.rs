@@ -2,7 +2,7 @@
 //!
 //! - This file has the plan of an event hook or `exec-watch`, and `state` has that of a state hook.
 //! - `units` has the types in which a plan holds the decisions about its units.
-//! - `guards` says what the turns and the rollback cover.
+//! - `guards` says what the turns and the rollback cover, and `turn_refusal` why a host takes no turns.
 //! - `owners` accepts the owners that a step has yet to create.
 //! - `effective` completes a definition with what only this host knows.
 //! - `resolver` and `secrecy_cache` are the caches that a plan keeps between renderings.
@@ -13,6 +13,7 @@ pub(crate) mod owners;
 mod resolver;
 mod secrecy_cache;
 pub(crate) mod state;
+mod turn_refusal;
 pub(crate) mod units;
 
 use std::ffi::OsString;

@@ -23,9 +23,9 @@ use oxetcd_template::host::HostVariable;
 use oxetcd_template::watched::subject::Subject;
 use oxetcd_template::watched::tree::Tree;
 
-use super::guards::TurnRefusal;
 use super::resolver::Resolver;
 use super::secrecy_cache::SecrecyCache;
+use super::turn_refusal::TurnRefusal;
 use super::units::{UnitFiles, UnitTurn};
 use crate::hook::output::directory::resolve;
 use crate::hook::output::{self, WriteError};
@@ -89,6 +89,8 @@ pub struct StatePlan {
     pub(crate) turn_refusal: TurnRefusal,
     /// The keys at which the rollout was halted when the hook started, once the hook has asked for them.
     pub(crate) halted_state: Arc<OnceLock<Option<String>>>,
+    /// Whether this is the version that last passed, and its untried edit has a file on a tmpfs.
+    pub(crate) has_volatile_successor: bool,
     /// Whether the guards differ from the hook's own, because they include those of `previous`.
     pub(crate) has_inherited_guards: bool,
     pub(crate) hook: Arc<Hook>,
@@ -173,6 +175,7 @@ impl StatePlan {
             rolls_back: hook.rolls_back(),
             at_once: hook.at_once(),
             turn_refusal: TurnRefusal::default(),
+            has_volatile_successor: false,
             halted_state: Arc::default(),
             has_inherited_guards: false,
             hook: Arc::new(hook.clone()),
@@ -401,6 +404,11 @@ impl StatePlan {
                     .is_none_or(|parent| !implied.contains(parent))
             })
             .try_for_each(|place| output::create_directory_of(&place))
+    }
+
+    /// Returns the decisions of the present turn if the unit planner takes the place of the hook's command.
+    pub(crate) fn find_planner_turn(&self) -> Option<&UnitTurn> {
+        self.unit_turn.as_deref().filter(|turn| !turn.runs_command)
     }
 }
 

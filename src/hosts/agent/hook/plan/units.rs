@@ -6,15 +6,7 @@ use std::sync::Arc;
 
 use tokio::sync::Mutex;
 
-use super::state::StatePlan;
 use crate::hook::output::Signature;
-
-impl StatePlan {
-    /// Returns the decisions of the present turn if the unit planner takes the place of the hook's command.
-    pub(crate) fn find_planner_turn(&self) -> Option<&UnitTurn> {
-        self.unit_turn.as_deref().filter(|turn| !turn.runs_command)
-    }
-}
 
 /// The decisions about a hook's units for one turn.
 #[derive(Clone, Debug, Default)]

@@ -16,7 +16,6 @@ use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_hookfile::site::find_announcer;
 use oxetcd_rollout::host::release::{InputDigests, Ledger};
 
-use super::release;
 use super::state_file::RenderRecord;
 use crate::hook::plan::state::StatePlan;
 use crate::saved_file;
@@ -86,6 +85,14 @@ pub(super) fn drop_announcer_path<T>(paths: &mut BTreeMap<PathBuf, T>, file: &Pa
     });
 }
 
+/// Takes a local hook's present file as the one that last passed, because release 0.9.0 has saved none.
+pub(super) fn adopt_hook_file(record: &mut RenderRecord, plan: &StatePlan) {
+    let lacks_definition = record.hook.is_none() && record.hook_file.is_none();
+    if lacks_definition && plan.hook.source.is_none() && !record.has_never_passed() {
+        record.hook_file = Some(plan.hook.text.0.to_string());
+    }
+}
+
 /// Converts the mark by which release 0.9.0 says that the files may have untried expiring keys.
 pub(super) fn convert_unsettled_facts(ledger: &mut Ledger) {
     let passed = ledger.passed.as_ref();
@@ -105,7 +112,7 @@ pub(super) fn read_facts_of_release(
     }
 
     let passed = record.ledger.passed.as_ref()?;
-    let saved: Saved = saved_file::peek(&plan.state.with_extension(release::KIND))?;
+    let saved: Saved = saved_file::peek(&plan.state.with_extension("release"))?;
     (saved.digests == *passed).then_some(saved.expiring)
 }
 

@@ -3,7 +3,7 @@
 //! What was applied:
 //!
 //! - `state_file` says what a state hook last applied. `site` is its part for sites.
-//! - `error` has the reasons why a state file cannot be used.
+//! - `adaptation` updates it for edited settings, and `error` has the reasons why it cannot be used.
 //! - `origin` records which cluster the keys came from.
 //! - `access` records the modes of files that have no `mode`, and keeps secrets out of public ones.
 //! - `registration` records which rollout the hook has joined.
@@ -32,6 +32,7 @@
 //! - `claim` prevents two hooks from writing the same file, and `declared` knows whose file it is.
 
 pub(crate) mod access;
+mod adaptation;
 pub(crate) mod attributes;
 pub(crate) mod backup;
 pub(crate) mod claim;

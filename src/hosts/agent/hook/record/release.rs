@@ -29,7 +29,7 @@ use crate::saved_file;
 /// The version of the `NAME.release` file format.
 const FORMAT: u32 = 1;
 
-pub(super) const KIND: &str = "release";
+const KIND: &str = "release";
 
 /// What an operator has chosen for a hook. It has no expiring value, so it cannot become stale.
 #[derive(Debug)]

@@ -24,14 +24,13 @@ use oxetcd_system::host::atomic_file;
 use super::error::StateError;
 use super::lock_file::Lock;
 use super::site::SiteRecord;
-use super::{migrate, release};
-use crate::hook::plan::state::{RETRY, StatePlan};
+use crate::hook::plan::state::RETRY;
 use crate::hook::status;
 use crate::saved_file;
 use crate::services::LocalService;
 
 /// The newest version of the state file's format.
-const FORMAT: u32 = 2;
+pub(super) const FORMAT: u32 = 2;
 
 /// The content of a hook's state file: what it last applied, and the progress of any unfinished change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -212,46 +211,6 @@ impl RenderRecord {
         saved_file::peek(path).unwrap_or_default()
     }
 
-    /// Updates the record to match the hook's settings, which may have been edited since the record
-    /// was saved. Also deletes rollback files that are no longer of use.
-    pub(crate) fn adapt(&mut self, plan: &StatePlan) -> Result<(), StateError> {
-        let had_good = plan.good_path().exists();
-        // Delete the files saved for rollback if rollback is now off, or if the files could be
-        // stale. A record without `format` comes from a run without rollback, which did not update
-        // those files.
-        if self.format.is_none() || !plan.rolls_back {
-            atomic_file::remove_if_exists(&plan.good_path()).map_err(StateError::Write)?;
-        }
-
-        self.format = plan.is_guarded().then_some(FORMAT);
-
-        // Discard the saved progress if rollback was turned off, or if the hook now has no
-        // `verify`, rollback or `rollout`. A pending command still runs, because
-        // `is_command_pending` stays set.
-        if !plan.is_guarded() || had_good && !plan.rolls_back {
-            self.progress = None;
-        }
-
-        if let Some(progress) = &mut self.progress {
-            progress.recover(self.is_command_pending);
-        }
-
-        let accepted = plan.find_previous(self).unwrap_or(plan).limits();
-        self.evidence.complete(&plan.to_definition(), accepted);
-
-        if plan.at_once.is_none() {
-            self.forget_services();
-        }
-
-        migrate::convert_unsettled_facts(&mut self.ledger);
-        if !plan.keeps_releases() && std::mem::take(&mut self.ledger).passed.is_some() {
-            self.templates.clear();
-            self.facts.clear();
-            release::remove_all(plan).map_err(StateError::Write)?;
-        }
-        Ok(())
-    }
-
     /// Returns the digest of a file as the hook last wrote it, if that is known.
     pub(crate) fn find_written(&self, dest: &Path) -> Option<&str> {
         let digest = self.files.get(dest).map(String::as_str);
@@ -386,7 +345,7 @@ impl RecordFile {
     /// Starts a fresh record if the file is damaged or the hook's `key` has changed. The hook then
     /// detects changes by comparing its rendered files with those on disk.
     ///
-    /// As an exception, a hook that is defined in the cluster keeps its record if the new `key` is
+    /// As an exception, a record with the definition that last passed is kept if the new `key` is
     /// in the same keyspace.
     ///
     /// # Errors
@@ -402,10 +361,10 @@ impl RecordFile {
         }
         let mut record: RenderRecord = serde_json::from_value(json).unwrap_or_default();
 
-        // If the hook is defined in the cluster, keep its record even after an edit of its `key`
-        // setting, because a rollback needs the old definition in `record.hook`. A switch between
-        // v2 and v3 still resets the record.
-        if record.hook.is_some() && record.key.starts_with("v3:") == key.starts_with("v3:") {
+        // Keep the record even after an edit of the `key` setting, because a rollback needs the old
+        // definition. A switch between v2 and v3 still resets the record.
+        let has_definition = record.hook.is_some() || record.hook_file.is_some();
+        if has_definition && have_same_api(&record.key, key) {
             record.key = key.to_owned();
         }
         // Reset the record if it still belongs to a different key, but remember whether the hook's
@@ -468,6 +427,11 @@ impl RecordFile {
             saved => saved.map(drop),
         }
     }
+}
+
+/// Returns whether two values of [`RenderRecord::key`] are in the same keyspace.
+pub(super) fn have_same_api(one: &str, other: &str) -> bool {
+    one.starts_with("v3:") == other.starts_with("v3:")
 }
 
 /// Lists the hooks of this host, as each has last passed. `state` is the state file of any hook.

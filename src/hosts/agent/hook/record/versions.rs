@@ -18,7 +18,7 @@ use oxetcd_hookfile::steps::{compare, compare_in_site, has_checks};
 use oxetcd_template::watched::subject::Subject;
 use oxetcd_template::watched::tree::{Tree, clean};
 
-use super::state_file::RenderRecord;
+use super::state_file::{RenderRecord, have_same_api};
 use crate::hook::plan::HookPlan;
 use crate::hook::plan::state::StatePlan;
 
@@ -99,10 +99,10 @@ impl StatePlan {
     pub(in crate::hook) fn read_previous_version(&self) -> Option<Hook> {
         let record = RenderRecord::peek(&self.state);
         let Some(present) = &self.hook.source else {
-            // A local hook with another key starts with a new record.
+            // A local hook with another API starts with a new record.
             let passed = parse(&record.hook_file?).ok()?;
-            let is_edited = passed != *self.hook && record.key == self.subject.label();
-            return is_edited.then_some(passed);
+            let is_kept = have_same_api(&record.key, &self.subject.label());
+            return (is_kept && passed != *self.hook).then_some(passed);
         };
 
         let passed = record.hook?;

@@ -30,8 +30,12 @@ impl StatePlan {
         dests.any(|dest| record.has_written(dest) && dest.symlink_metadata().is_err())
     }
 
+    /// Returns whether this version of the hook has a file on a tmpfs, or the one before or after it does.
+    /// Both versions share their saved keys.
     pub(crate) fn has_volatile_files(&self) -> bool {
-        self.list_volatile_dests().next().is_some()
+        let mut versions = self.previous.as_deref().into_iter().chain([self]);
+        self.has_volatile_successor
+            || versions.any(|plan| plan.list_volatile_dests().next().is_some())
     }
 
     /// Lists the hook's paths that are on a tmpfs, while its state directory is not.

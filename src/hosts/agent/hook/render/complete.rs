@@ -6,7 +6,7 @@ use std::sync::Arc;
 use oxetcd_client::Client;
 use oxetcd_template::watched::tree::Tree;
 
-use super::migrate::keep_halted_state;
+use super::halted_state::keep_halted_state;
 use super::prepare::{Prepared, prepare};
 use super::secrecy::hide_secrets;
 use super::secret_files::{FetchedMarks, fetch_hook_marks, list_secrets};

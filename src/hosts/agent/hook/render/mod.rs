@@ -9,8 +9,8 @@
 //! - `secrecy` keeps the text of secret templates out of messages.
 //! - `secret_files` finds the secrets from which each file is made.
 //! - `empty_source` waits while a template file is empty because it is being overwritten.
-//! - `migrate` keeps an upgrade from changing the file of a template that has become strict, and from
-//!   resuming a halt.
+//! - `migrate` keeps an upgrade from changing the file of a template that has become strict, and
+//!   `halted_state` keeps it from resuming a halt.
 //! - `balancer_inputs` keeps the inputs from which a balancer renders other instances.
 //! - `checkout` renders the hooks of a checkout, for `etcdctl render`.
 
@@ -18,6 +18,7 @@ pub(crate) mod balancer_inputs;
 pub(crate) mod checkout;
 mod complete;
 pub(crate) mod empty_source;
+mod halted_state;
 pub(crate) mod installed;
 pub(crate) mod latest;
 mod migrate;

@@ -123,7 +123,7 @@ impl Tree {
     }
 
     /// Returns the keys that have a value, but [are not permanent](Self::is_permanent).
-    pub fn list_expiring_keys(&self) -> Vec<&str> {
+    pub(crate) fn list_expiring_keys(&self) -> Vec<&str> {
         if !self.has_transient_keys() {
             return Vec::new();
         }

@@ -17,7 +17,7 @@ use oxetcd_hookfile::wanted::{Content, Rendered};
 use super::deferred::{DeferredWork, open_replaced};
 use super::error::{ApplyError, in_thread};
 use super::good_files::GoodFiles;
-use super::release::KnownKeys;
+use super::known_keys::KnownKeys;
 use super::runner::CommandRunner;
 use super::stage::{StagedPaths, overlaps_disk_work, prepare_commit, stage};
 use crate::announce::withhold::ServiceLease;

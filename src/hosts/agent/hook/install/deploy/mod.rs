@@ -3,7 +3,8 @@
 //! - `trial` compares files, and restores those that `good_files` keeps.
 //! - `stage` prepares the changes to the paths.
 //! - `apply` replaces the files.
-//! - `release` keeps the release that last passed and the facts, and `passed` renders them together.
+//! - `known_keys` holds the release that last passed and the facts. `release` keeps them up to date, and
+//!   `passed` renders them together.
 //! - `migrate` finds that release if 0.9.0 has not recorded it.
 //! - `runner` runs commands, and `error` has the reasons for a failure.
 //! - `file_checks` runs the `check` commands on the new files.
@@ -28,6 +29,7 @@ mod error;
 mod failure;
 pub(crate) mod file_checks;
 mod good_files;
+mod known_keys;
 mod migrate;
 pub(crate) mod observer;
 mod passed;

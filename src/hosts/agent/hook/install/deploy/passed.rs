@@ -18,6 +18,7 @@ impl Applier {
         plan.at_once = None;
         plan.rolls_back = present.rolls_back;
         plan.host = present.host.clone();
+        plan.has_volatile_successor = present.has_volatile_files();
         Arc::new(plan)
     }
 

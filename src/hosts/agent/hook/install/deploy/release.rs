@@ -1,87 +1,21 @@
-//! Keeps the release of the last good files and the newest facts, and decides when to save them.
+//! Finds the release of the last good files, follows the facts, and decides when to save both.
 
 use std::sync::Arc;
 
-use oxetcd_rollout::host::release::{Facts, InputDigests, KnownFacts, TurnScope};
+use oxetcd_rollout::host::release::{Facts, InputDigests, TurnScope};
 
 use super::{Applier, ApplyError, in_thread};
 use crate::hook::keys::rewind::read_past;
 use crate::hook::output::WriteError;
-use crate::hook::plan::state::StatePlan;
 use crate::hook::record::facts;
 use crate::hook::record::release::{Basis, Release};
-use crate::hook::record::state_file::RenderRecord;
 use crate::hook::render::prepare::Prepared;
-
-/// The keys from which a host can render its files again.
-pub(crate) struct KnownKeys {
-    /// The release of the last good files, if it is in memory.
-    pub(super) passed: Option<Arc<Release>>,
-    /// The digests of the release that this process has last saved or read.
-    saved: Option<InputDigests>,
-    pub(super) facts: KnownFacts,
-    /// The digest of the facts that this process has last saved. An earlier one may have saved them
-    /// on the disk, before the hook had a file on a tmpfs.
-    saved_facts: String,
-    /// Whether this process has searched for a release that was never recorded.
-    has_searched: bool,
-}
 
 /// The keys that must be saved before the files are replaced.
 #[derive(Default)]
 pub(super) struct UnsavedKeys {
     release: Option<Arc<Release>>,
     facts: Option<Facts>,
-}
-
-impl KnownKeys {
-    pub(super) fn load(plan: &StatePlan, record: &RenderRecord) -> Self {
-        Self {
-            passed: None,
-            saved: None,
-            facts: facts::load(plan, record),
-            saved_facts: String::new(),
-            has_searched: false,
-        }
-    }
-
-    pub(crate) fn newest_facts(&self) -> Option<&Facts> {
-        self.facts.newest()
-    }
-
-    fn has_facts(&self) -> bool {
-        self.facts.newest().is_some_and(|facts| !facts.0.is_empty())
-    }
-
-    /// Returns the digest of the newest facts beside the passed release, if any facts are known.
-    pub(crate) fn digest_facts(&self) -> Option<String> {
-        let facts = self.facts.newest()?;
-        Some(facts.beside(|key| self.has_passed_key(key)).to_digest())
-    }
-
-    /// Returns the digest of the expiring keys that have replaced permanent keys of the passed release.
-    pub(crate) fn digest_replacements(&self) -> Option<String> {
-        let facts = self.facts.newest()?;
-        Some(facts.replacing(|key| self.has_passed_key(key)).to_digest())
-    }
-
-    fn has_passed_key(&self, key: &str) -> bool {
-        self.passed
-            .as_ref()
-            .is_some_and(|passed| passed.has_key(key))
-    }
-
-    /// Returns the passed release if it has yet to be saved, and counts it as saved.
-    fn take_unsaved_release(&mut self, plan: &StatePlan) -> Option<Arc<Release>> {
-        let release = self.passed.clone()?;
-        let is_saved = self.saved.as_ref() == Some(&release.digests);
-        if is_saved || !self.has_facts() && !Release::is_any_saved(plan) {
-            return None;
-        }
-
-        self.saved = Some(release.digests.clone());
-        Some(release)
-    }
 }
 
 impl UnsavedKeys {

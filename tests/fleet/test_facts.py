@@ -14,6 +14,7 @@ from fixture.hooks import COMMAND, HookHost
 from fixture.processes import wait_for
 from fixture.turns import open_rollout, start_daemons
 from test_reverse_proxy import Proxied
+from test_rollout_halts import read_rollout
 
 # The first line is the release, which the command judges. The second is a fact.
 TEMPLATE = "{{ get('/config/app/value') }}\n{{ get('/config/app/primary', 'none') }}"
@@ -235,6 +236,42 @@ def test_neither_a_failover_nor_a_rollback_runs_an_edited_command(rollout):
     for host in rollout.hosts:
         wait_for((host.folder / "corrected").exists, f"{host.name} runs the corrected command")
         host.wait_for("up to date", "first\nn1")
+
+
+def test_an_edit_of_the_key_is_rolled_back_like_any_other_edit(rollout):
+    host = rollout.admin
+    host.put("first")
+    configure(host).start().wait_for("up to date", "first\nnone")
+
+    configure(host, key=["/config/other", "/config/app"], command="echo >>broken; false")
+    host.wait_for("rolled back", "first\nnone")
+
+    put_primary(host, "n1")
+    wait_for(lambda: list_primaries(host)[-1] == "n1", "the host follows the failover with the command that has passed")
+    assert (host.folder / "broken").read_text() == "\n"
+
+
+def test_a_hook_that_has_saved_no_definition_rolls_its_first_edit_back(rollout):
+    host = rollout.admin
+    host.put("first")
+    configure(host).start().wait_for("up to date", "first\nnone")
+    host.put("bad")
+    host.wait_for("rolled back", "first\nnone")
+    host.kill()
+
+    # Release 0.9.0 has not saved the text of a local hook.
+    path = host.state / "app.rendered"
+    record = json.loads(path.read_text())
+    del record["hook_file"]
+    path.write_text(json.dumps(record))
+    host.start()
+    put_primary(host, "n1")
+    wait_for(lambda: list_primaries(host)[-1] == "n1", "the host follows the first failover")
+
+    configure(host, command="echo >>broken; false")
+    wait_for((host.folder / "broken").exists, "the host tries the edit")
+    put_primary(host, "n2")
+    wait_for(lambda: list_primaries(host)[-1] == "n2", "the host follows the failover with the command that has passed")
 
 
 @pytest.mark.parametrize("is_online", [True, False], ids=["online", "offline"])
@@ -717,6 +754,20 @@ def test_the_saved_keys_leave_the_disk_when_a_file_moves_to_a_tmpfs(rollout, tmp
     configure(host, dest=tmpfs / "app.conf").start()
     wait_for(lambda: not (host.state / "app.release").exists(), "the saved release is removed")
     wait_for(lambda: read_saved_facts(host)["primary"] == "", "the saved facts lose their values")
+
+
+def test_a_failover_saves_no_secret_that_a_failed_edit_would_write_to_a_tmpfs(rollout, tmpfs):
+    host = rollout.admin
+    host.put("first")
+    configure(host).start().wait_for("up to date", "first\nnone")
+
+    files = [{"dest": str(host.file), "inline": TEMPLATE}, {"dest": str(tmpfs / "token"), "inline": "{{ get('/config/app/token', '') }}"}]
+    host.configure(templates=files, **IMPLIED | {"command": "false"})
+    wait_for(lambda: read_rollout(host)["halt"], "the edit halts the rollout")
+    put_primary(host, "top-secret", key="token")
+    put_primary(host, "n1")
+    wait_for(lambda: host.read() == "first\nn1", "the host follows the failover")
+    assert base64.b64encode(b"top-secret") not in read_state(host)
 
 
 def send_step(rollout, hook, step):

@@ -118,7 +118,7 @@ fn read_allowed(node: &Node) -> Option<Vec<Check>> {
         ALLOWABLE.into_iter().find(|check| check.name() == name)
     };
     if let Value::List(items) = &node.value {
-        return items.iter().map(|item| find(item)).collect();
+        return items.iter().map(find).collect();
     }
     Some(vec![find(node)?])
 }

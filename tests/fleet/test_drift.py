@@ -122,6 +122,19 @@ def test_a_rollback_keeps_the_edits_of_a_service_that_rewrites_its_files(host, r
     assert other.read_text() == "constant\n" + "started\n" * 3
 
 
+@pytest.mark.parametrize("on_failure", [None, "continue"])
+def test_a_file_that_is_removed_during_the_command_returns_at_the_next_write(host, on_failure):
+    hold = host.flag("hold-one")
+    host.configure(on_failure=on_failure).start().wait_for_count("begins", "one")
+    host.file.unlink()
+    hold.unlink()
+    host.wait_for_count("serves", "one")
+
+    host.put("unread", name="other")
+    wait_for_drift(host, {host.file: True})
+    assert (host.read(), host.count("begins", "one")) == ("one", 2)
+
+
 def test_the_file_of_an_interrupted_change_is_no_edit(host):
     host.configure(drift="report", on_failure=None).start().wait_for("up to date", "one")
     host.flag("hold-two")

@@ -364,6 +364,15 @@ impl Executor {
             self.applier.refresh_context();
         }
 
+        // What the command has done to a file stays, or the command would run for ever. The next write
+        // of a key repairs the file, unless that would take a turn.
+        let Applier { plan, record, .. } = &self.applier;
+        let has_drift = record.drift.values().any(|change| !change.is_restored);
+        let is_newer = (self.prepared.as_ref()).is_some_and(|known| known.index < latest.index);
+        if has_drift && is_newer && plan.at_once.is_none() {
+            self.passed = None;
+        }
+
         self.turn.sources.clone_from(&latest.sources);
         self.is_held = latest.hold.is_some();
         if !self.is_held {

@@ -27,7 +27,7 @@ pub struct KnownFacts {
 pub enum KeyState<'a> {
     Absent,
     Permanent(&'a [u8]),
-    /// An edit of the hook has stopped watching the key.
+    /// An edit of the hook has stopped watching the key, or its user may no longer read it.
     Unwatched,
 }
 

@@ -36,7 +36,7 @@ pub(crate) fn follow(known: &mut KnownFacts, present: &Tree) {
     known.follow(Facts(present.list_facts()), |key| {
         match present.find(key).and_then(|node| node.bytes()) {
             Some(value) => KeyState::Permanent(value),
-            None if present.watched(key).is_ok() => KeyState::Absent,
+            None if present.watched(key).is_ok() && !present.is_unreadable(key) => KeyState::Absent,
             None => KeyState::Unwatched,
         }
     });

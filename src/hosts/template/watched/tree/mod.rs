@@ -455,7 +455,7 @@ impl Tree {
     }
 
     /// Returns whether the user's permissions hide the value of the normalized `key`, if it has one.
-    pub(crate) fn is_unreadable(&self, key: &str) -> bool {
+    pub fn is_unreadable(&self, key: &str) -> bool {
         self.parts().iter().any(|part| match part.coverage {
             Coverage::Prefix | Coverage::Below => key == part.root,
             Coverage::Own => key != part.root && is_within(key, &part.root),

@@ -31,7 +31,7 @@ use super::written_guards::{self, WrittenGuards};
 use crate::schema::wait::Wait;
 
 /// The maximum number of unknown settings that are reported for one hook file.
-const UNKNOWN_KEYS_MAX: usize = 20;
+const UNKNOWN_KEYS_MAX: usize = 10;
 
 /// The number of retries in an event hook that sets neither `retry` nor `on-failure`.
 const RETRIES: u32 = 5;

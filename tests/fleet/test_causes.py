@@ -123,7 +123,7 @@ def test_an_edited_command_is_a_suspect_until_it_has_passed(member, host, client
     client.apply({"value": "two"})
     host.configure(rollout=rollout).start().wait_for("up to date", "two")
     host.configure(rollout=rollout, check="no-such-program")
-    wait_for_report(member, lambda hook: hook["state"] == "up to date" and hook["progress"].get("isEdited"))
+    wait_for_report(member, lambda hook: hook["state"] != "up to date" and hook["progress"].get("isEdited"))
 
     client.ctl("apply", client.write({"value": "three"}), "--undo-on-failure", status=5)
     outcome = client.list_changes()[0]["outcome"]

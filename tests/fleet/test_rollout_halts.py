@@ -3,6 +3,7 @@
 import json
 import subprocess
 
+import pytest
 from fixture.fleet import Fleet, request
 from fixture.hooks import HookHost
 from fixture.processes import TIMEOUT, wait_for
@@ -24,7 +25,7 @@ def count_outages(host):
 
 def start_all(hosts, **settings):
     for host in hosts:
-        host.configure(rollout={"at-once": 1}, **settings).start()
+        host.configure(**{"rollout": {"at-once": 1}} | settings).start()
     for host in hosts:
         host.wait_until_settled("first")
     wait_for(lambda: len(read_rollout(hosts[0])["hosts"]) == len(hosts), "all hosts register")
@@ -50,16 +51,20 @@ def check_the_halt_lasts(other, admin):
     assert other.count("begins", "bad") == 0
 
 
-def test_only_a_value_ends_a_halt(programs, processes):
+@pytest.mark.parametrize("expiring_keys", [False, True])
+def test_only_a_value_ends_a_halt(programs, processes, expiring_keys):
     member, _, hosts = start_hosts(programs, processes, "v2")
     admin = hosts[0]
     admin.put("first")
-    start_all(hosts)
+    start_all(hosts, rollout={"at-once": 1, "expiring-keys": expiring_keys})
     admin.put("bad")
     first, other = wait_for_halt(hosts)
+
+    # Unless expiring keys take turns too, a TTL takes its key out of the release, which is a change.
+    refreshes = ["value?refresh=true&ttl=9999"] if expiring_keys else []
     for change in (
         "value?value=bad",
-        "value?refresh=true&ttl=9999",
+        *refreshes,
         "_lock?value=1",
         "locks/_lock?value=1",
         "empty?dir=true",

@@ -142,7 +142,8 @@ def test_wait_succeeds_only_if_all_hosts_have_the_change(programs, processes):
 
 @pytest.mark.parametrize(("api", "key"), [("v2", "/config/my app"), ("v3", "-it's $HOME;\u202e*")], ids=["v2", "v3"])
 def test_a_halt_explains_itself_with_commands_that_work(programs, processes, api, key):
-    member, _, hosts = start_hosts(programs, processes, api, key)
+    # A strict hook takes `$HOME` in a key for a mistake.
+    member, _, hosts = start_hosts(programs, processes, api, key, strict=False)
     admin, wait = hosts[0], ["rollout", "wait", "--", key]
     admin.ctl("history", "--api", api, f"--track={key}")
     faults = [host.flag("fail-second") for host in hosts]

@@ -54,7 +54,12 @@ fn implied_turns_do_not_need_oxetcd() {
     let checked = run_at(&site, &etcd, "hook check hooks.d/h.yaml");
     let is_about_grpc = |line: &str| line.contains("does not serve the v3 API over gRPC");
     assert_eq!(checked.code, Some(1), "{checked:?}");
-    assert!(checked.err.lines().all(is_about_grpc), "{checked:?}");
+    let (warning, rest) = checked.err.split_once('\n').expect("several lines");
+    assert!(
+        warning.contains("warning: the hosts take no turns"),
+        "{checked:?}"
+    );
+    assert!(rest.lines().all(is_about_grpc), "{checked:?}");
 
     let example = run_at(&site, &etcd, "hook new web --print");
     assert_eq!(example.code, Some(0), "{example:?}");

@@ -24,7 +24,7 @@ fn an_error_has_its_line_in_a_file_and_in_a_cloud_config() {
         ("wait:\n  min: 1\n  max: soon", 10),
         ("environment:\n  A: a\n  B-C: b", 10),
         ("retry: 1", 8),
-        ("on-failure: rollback", 8),
+        ("on-failure: never", 8),
         ("rollout:\n  at-once: 0", 9),
     ] {
         let text = format!("{TWO_TEMPLATES}{end}");

@@ -98,13 +98,13 @@ fn keys_of_the_other_kind_are_refused() {
 }
 
 #[test]
-fn a_rollback_needs_files_and_something_that_can_fail() {
+fn a_rollback_needs_files() {
     let files = "key: /a\ntemplates: [{inline: x, dest: /x}]\non-failure: rollback\n";
     let hook = parse(&format!("{files}verify: [ping, 1]\n")).expect("a hook");
     assert!(hook.rolls_back() && !hook.stops);
     assert_eq!(hook.verify.expect("words"), ["ping", "1"]);
+    assert!(parse(files).expect("the default").rolls_back());
     for (text, said) in [
-        (files, "without `command` or `verify`"),
         ("key: /a\ncommand: x\non-failure: rollback\n", "no files"),
         (
             "key: /a\ncommand: x\non-failure: rollback\nonce: true\n",

@@ -154,7 +154,7 @@ mod tests {
         let text = fs::read_to_string(format!("{SAMPLES}/{name}.yaml")).expect("a sample");
         let hook = parse(&text).expect("a hook");
 
-        match HookPlan::new(name, &hook, templates, Path::new(SAMPLES)) {
+        match HookPlan::resolve(name, &hook, templates, Path::new(SAMPLES)) {
             Ok(HookPlan::State(plan)) => plan,
             _ => panic!("{name} is no state hook"),
         }

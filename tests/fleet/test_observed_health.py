@@ -104,6 +104,7 @@ def test_a_failed_unrelated_hook_does_not_expose_the_last_instance(programs, pro
         "key": "/config/motd",
         "templates": [{"dest": str(last.folder / "motd"), "inline": "{{ get('/config/motd') }}"}],
         "command": "grep -q good motd",
+        "on-failure": "continue",
         "rollout": {"at-once": 1},
     }
     last.hook_file.with_name("motd.yaml").write_text(json.dumps(motd))

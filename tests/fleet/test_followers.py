@@ -200,7 +200,7 @@ def test_a_failing_follower_is_named_until_it_recovers_or_is_drained(fleet, work
     service.wait_for_pending({"lb": True})
 
 
-@pytest.mark.parametrize("settings", [{"follower": False}, {"rollout": {"at-once": 1}}], ids=["opted-out", "rollout"])
+@pytest.mark.parametrize("settings", [{"follower": False}, {"rollout": {"expiring-keys": True}}], ids=["opted-out", "rollout"])
 def test_other_hooks_are_not_waited_for(fleet, worker, processes, settings):
     service = Service(fleet.members[0], "v2", next(iter(settings)))
     balancer = start_balancer(processes, worker, service, **settings)

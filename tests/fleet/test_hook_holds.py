@@ -23,7 +23,7 @@ class Site:
         self.files = [host.folder / name for name in ("plain", "guarded", "rolling")]
         plain, guarded, rolling = ({"templates": [{"dest": str(path), "inline": VALUES}], "wait": {"min": 0}} for path in self.files)
         hooks = {
-            "plain": plain,
+            "plain": plain | {"on-failure": "continue"},
             "guarded": guarded | {"on-failure": "rollback"},
             "rolling": rolling | {"on-failure": "rollback", "rollout": {"at-once": 1}},
         }
@@ -92,7 +92,8 @@ def test_hooks_are_held_until_a_restore(site):
     assert "n1: held" in host.ctl("rollout", "wait", "/config/app", "--timeout", "0.1", status=5)
     command = [*host.etcdctl, "hook", "run", "--once", "--dir", host.hook_file.parent, "--state-dir", host.state, "plain"]
     preview = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT, check=True)
-    assert "+default" in preview.stdout and "warning: held" in preview.stderr
+    # The new cluster cannot tell which of the file's values were secret.
+    assert "a diff could show a secret" in preview.stdout and "warning: held" in preview.stderr
     # The backup of the empty cluster does not help. One hook has only the state that 0.2.0 writes.
     host.kill()
     site.replace_cluster(site.save("empty"))

@@ -264,6 +264,8 @@ def test_v3_watches_share_connections_and_a_blocked_hook_stalls_no_other(site):
 
 @pytest.mark.parametrize("api", ["v2"])
 def test_an_idle_watch_keeps_up_with_the_history(site):
+    # Only a hook without guards shows the position of its watch as its index.
+    site.host.configure(key=["/left", "/right"], templates=[{"dest": str(site.host.file), "inline": TEMPLATE}], on_failure="continue")
     site.start()
     for _ in range(10):
         site.write({f"/other/{number}": "x" for number in range(100)})

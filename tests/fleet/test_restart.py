@@ -81,12 +81,13 @@ def test_a_hook_without_turns_runs_its_command_again(programs, processes, on_fai
 
 def test_a_restart_does_not_bring_back_rolled_back_values(programs, processes):
     ci = Pipeline(programs, processes)
-    host = ci.add_host("w1", rollout=None)
-    ci.ctl("set", f"{PREFIX}/value", "bad")
+    # Let `verify` fail, because a hook without turns retries a failed command by itself.
+    host = ci.add_host("w1", rollout=False, verify="! grep -q wrong app.conf", verify_timeout=1)
+    ci.ctl("set", f"{PREFIX}/value", "wrong")
     host.wait_for("rolled back", "first")
 
     assert "not restarted: w1" in ci.ctl("restart", "app", status=5)
-    assert host.count("begins", "bad") == 1
+    assert host.count("begins", "wrong") == 1
 
 
 def test_a_hook_without_files_can_be_restarted_but_none_without_a_command(programs, processes):

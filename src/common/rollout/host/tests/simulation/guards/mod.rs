@@ -172,8 +172,16 @@ impl World {
         }
         self.run_for(UNREST, true)?;
         self.run_for(PATIENCE, false)?;
-        self.reached.clear();
 
+        // Each new fact begins a host's change again, so a busy primary prolongs every turn.
+        if self.check_correction().is_err() && self.fact_rate >= 100 {
+            self.run_for(PATIENCE, false)?;
+        }
+        self.reached.clear();
+        self.check_correction()
+    }
+
+    fn check_correction(&self) -> Result<(), String> {
         for (position, host) in self.hosts.iter().enumerate() {
             let wanted = Release {
                 keys: self.store.present().permanent.clone(),

@@ -133,3 +133,15 @@ def test_a_private_key_among_the_files_is_a_secret(site):
 
     assert "hunter" not in "".join(site.transcript)
     assert (site.hosts["w1"].root / "srv/key.pem").stat().st_mode & 0o777 == 0o600
+
+
+def test_a_private_key_in_a_variable_is_a_secret(site):
+    variables = {"pem": "-----BEGIN PRIVATE KEY-----\nhunter5", "bundle": "{{ pem }}"}
+    site.write("group_vars/db.yml", {"db_user": "wp_a", "charset": "latin1", **variables})
+    site.write("services/db/files/srv/key.pem.j2", "{{ bundle }}\n")
+    site.write("services/db/files/srv/plain.j2", "{{ charset }}\n")
+    site.apply()
+
+    assert "hunter" not in "".join(site.transcript)
+    modes = [(site.hosts["w1"].root / "srv" / name).stat().st_mode & 0o777 for name in ("key.pem", "plain")]
+    assert modes == [0o600, 0o644]

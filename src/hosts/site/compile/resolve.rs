@@ -2,6 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde_json::json;
+
+use oxetcd_base::secrecy::has_private_key;
 use oxetcd_fleet::rollout::MinHealthy;
 use oxetcd_template::engine::RenderError;
 use oxetcd_template::site::{SiteVars, VarValue, evaluate, scan, scan_all};
@@ -168,6 +171,9 @@ fn scan_templates<'a>(
             findings,
         );
 
+        if reaches_private_key(&uses.words, vars) {
+            usage.private_paths.insert(dest.as_str());
+        }
         for secret in &uses.secrets {
             if service.secrets.contains_key(secret) {
                 usage.private_paths.insert(dest.as_str());
@@ -198,6 +204,12 @@ fn scan_templates<'a>(
         scan_headers(service, check, vars, &mut usage, findings);
     }
     usage
+}
+
+/// Returns whether one of the variables in `words` has a private key on some host.
+fn reaches_private_key(words: &BTreeSet<String>, vars: &SiteVars) -> bool {
+    let mut values = words.iter().flat_map(|word| vars.list_definitions(word));
+    values.any(|value| has_private_key(json!(value).to_string().as_bytes()))
 }
 
 /// Adds the headers that depend on a secret to `usage`. [`scan_settings`] checks all others.

@@ -106,3 +106,19 @@ def test_an_output_is_dropped_if_a_secret_replaces_an_unmasked_value(host, is_ma
     shown = host.ctl("host", "show", "n1")
     assert "hunter2" not in shown
     assert ("<***>" in shown) == is_marked
+
+
+def test_a_dry_run_shows_no_secret_that_the_template_has_dropped(host):
+    write_first(host, "placed")
+    host.ctl("set", "/secrets/db/other", "unused")
+
+    def configure(text):
+        host.configure(key="/secrets/db", templates=[{"dest": str(host.file), "inline": text, "mode": "0640"}], command="true")
+
+    configure("{{ get('/secrets/db/password') }}")
+    host.start().wait_until_settled("hunter1")
+    host.kill()
+
+    configure("no password")
+    printed = host.hook("run", "--once", "--all", "--dir", host.hook_file.parent)
+    assert str(host.file) in printed and "hunter" not in printed

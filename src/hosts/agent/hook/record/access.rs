@@ -39,11 +39,18 @@ const REMEDY: &str = "set `mode: \"0600\"`, or \"0640\" with an `owner`, or \"06
 static UPDATING: Mutex<()> = Mutex::new(());
 
 /// The content of `NAME.access`.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct AccessRecord {
     #[serde(deserialize_with = "saved_file::check_format::<_, FORMAT>")]
     format: u32,
     files: Accesses,
+    /// The files that may have a secret on disk, whatever their mode. A dry run shows no line of them.
+    #[serde(
+        default,
+        rename = "withSecrets",
+        skip_serializing_if = "BTreeSet::is_empty"
+    )]
+    with_secrets: BTreeSet<PathBuf>,
     /// Whether the record also lists the private keys of unmarked keys, which release 0.9.0 leaves out.
     #[serde(
         default,
@@ -95,7 +102,16 @@ pub(crate) fn note(plan: &StatePlan, files: &[Rendered]) -> io::Result<()> {
 
     let record = RenderRecord::peek(&plan.state);
     update(plan, !files.is_empty(), |known| {
-        let mut before = std::mem::take(known);
+        known.with_secrets.retain(|dest| dest.exists());
+        for file in files {
+            if !file.secrets.is_empty() {
+                known.with_secrets.insert(file.dest.clone());
+            } else if known.with_secrets.contains(&file.dest) && is_in_place(file) {
+                known.with_secrets.remove(&file.dest);
+            }
+        }
+
+        let mut before = std::mem::take(&mut known.files);
         for file in files.iter().filter(|file| lacks_mode(file)) {
             let mut access = before.remove(&file.dest).unwrap_or_default();
             if let Ok(found) = file.dest.symlink_metadata()
@@ -120,7 +136,7 @@ pub(crate) fn note(plan: &StatePlan, files: &[Rendered]) -> io::Result<()> {
                 }
             }
             if access != Access::default() {
-                known.insert(file.dest.clone(), access);
+                known.files.insert(file.dest.clone(), access);
             }
         }
     })
@@ -148,7 +164,7 @@ pub(crate) fn choose(
         ..Access::default()
     };
     let entries = private.into_iter().map(|dest| (dest, access.clone()));
-    update(plan, false, |known| known.extend(entries))
+    update(plan, false, |known| known.files.extend(entries))
         .map_err(|error| WriteError::new(&to_path(plan), error))
 }
 
@@ -194,6 +210,11 @@ pub(crate) fn is_written(record: &RenderRecord, file: &Rendered) -> bool {
     record.find_written(&file.dest) == Some(file.content.to_digest().as_str()) || is_in_place(file)
 }
 
+/// Lists the files that may have a secret on disk, even if the hook no longer renders it.
+pub(crate) fn list_files_with_secrets(plan: &StatePlan) -> BTreeSet<PathBuf> {
+    load(plan).with_secrets
+}
+
 /// Returns whether the hook has a record of its files' readers.
 pub(crate) fn is_recorded(plan: &StatePlan) -> bool {
     to_path(plan).exists()
@@ -232,7 +253,7 @@ fn decide(
         return Ok(Vec::new());
     }
 
-    let mut known = load(plan);
+    let mut known = load(plan).files;
     let named = BTreeSet::from_iter(paths.iter().map(|path| path.dest.clone()));
     let mut private = Vec::new();
 
@@ -288,29 +309,31 @@ fn is_public(mode: u32) -> bool {
     mode & READABLE_BY_OTHERS != 0
 }
 
-fn load(plan: &StatePlan) -> Accesses {
-    let record = saved_file::peek::<AccessRecord>(&to_path(plan));
-    record.map(|record| record.files).unwrap_or_default()
+fn load(plan: &StatePlan) -> AccessRecord {
+    saved_file::peek(&to_path(plan)).unwrap_or_else(|| AccessRecord {
+        format: FORMAT,
+        files: Accesses::new(),
+        with_secrets: BTreeSet::new(),
+        has_private_keys: false,
+    })
 }
 
 /// Edits the record, and saves it durably if it has changed, or is required and outdated.
-fn update(plan: &StatePlan, is_required: bool, edit: impl FnOnce(&mut Accesses)) -> io::Result<()> {
+fn update(
+    plan: &StatePlan,
+    is_required: bool,
+    edit: impl FnOnce(&mut AccessRecord),
+) -> io::Result<()> {
     let _updating = lock(&UPDATING);
     let before = load(plan);
-    let mut files = before.clone();
-    edit(&mut files);
+    let mut record = before.clone();
+    edit(&mut record);
 
-    if files == before && (!is_required || read_coverage(plan) == Coverage::AllSecrets) {
+    if record == before && (!is_required || record.has_private_keys) {
         return Ok(());
     }
-    saved_file::write(
-        &to_path(plan),
-        &AccessRecord {
-            format: FORMAT,
-            files,
-            has_private_keys: true,
-        },
-    )
+    record.has_private_keys = true;
+    saved_file::write(&to_path(plan), &record)
 }
 
 fn to_path(plan: &StatePlan) -> PathBuf {

@@ -7,10 +7,12 @@ use std::time::{Duration, Instant};
 
 use similar::TextDiff;
 
+use oxetcd_base::access::site_layout::secrets_prefix;
 use oxetcd_base::secrecy::has_private_key;
 use oxetcd_client::Client;
 use oxetcd_hookfile::render::PrepareError;
 use oxetcd_hookfile::schema::directory::PrintLine;
+use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_hookfile::wanted::{Content, Rendered};
 use oxetcd_template::sandbox::Batch;
 use oxetcd_template::text::TEXT_BYTES_MAX;
@@ -144,8 +146,7 @@ impl<'a> Previewer<'a> {
 
         let pruned = list_prunable(plan, &prepared).into_iter();
         // The files of a site's service, and those of a held hook, do not list their secrets.
-        let hides_all =
-            prepared.hold.is_some() || plan.is_service() && !prepared.secrets.is_empty();
+        let hides_all = prepared.hold.is_some() || watches_site_secrets(plan);
         Ok(prepared.files.map(|mut paths| {
             paths.extend(pruned.map(|dest| Rendered::new(dest, Content::Absent)));
             self.compare_all(plan, paths, hides_all)
@@ -160,11 +161,13 @@ impl<'a> Previewer<'a> {
         hides_all: bool,
     ) -> Vec<Preview> {
         let items = plan.hook.list_dests().count();
+        let with_secrets = access::list_files_with_secrets(plan);
         let mut previews = Vec::new();
 
         for (index, path) in paths.into_iter().enumerate() {
             let preview = if index < plan.hook.templates.len() {
-                self.compare(path, hides_all)
+                let is_hidden = hides_all || with_secrets.contains(&path.dest);
+                self.compare(path, is_hidden)
             } else {
                 summarize(path)
             };
@@ -229,6 +232,21 @@ impl<'a> Previewer<'a> {
             diff,
         }
     }
+}
+
+/// Returns whether a site's service has secrets, in this version or in the one whose files are in place.
+fn watches_site_secrets(plan: &StatePlan) -> bool {
+    let has_secrets = |hook: &Hook| {
+        let prefix = hook
+            .site_name()
+            .map(|site| secrets_prefix(site, &plan.name));
+        prefix.is_some_and(|prefix| hook.key == prefix || hook.more_keys.contains(&prefix))
+    };
+    has_secrets(&plan.hook)
+        || plan
+            .read_previous_version()
+            .as_ref()
+            .is_some_and(has_secrets)
 }
 
 fn omit_diff(path: PathBuf, reason: &str) -> Preview {

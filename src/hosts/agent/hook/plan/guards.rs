@@ -7,7 +7,7 @@ use super::state::StatePlan;
 impl StatePlan {
     /// Returns whether the host may have to run an older release than the present one.
     pub(crate) fn keeps_releases(&self) -> bool {
-        self.rolls_back || self.at_once.is_some()
+        self.rolls_back || self.at_once.is_some() || !self.hook.backends().is_empty()
     }
 
     pub(crate) fn turn_scope(&self) -> TurnScope {

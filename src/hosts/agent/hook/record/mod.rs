@@ -15,6 +15,7 @@
 //! - `backup`, `good` and `unchecked` keep earlier versions of the rendered files.
 //! - `lineage` chooses the version that a rollback restores.
 //! - `release` keeps the permanent keys that last passed, and `facts` the expiring keys that were last installed.
+//! - `balancer_release` keeps the release of a balancer, in the form that identifies its version.
 //! - `volatile` keeps off the disk what a hook writes to a tmpfs.
 //! - `refusal` keeps the difference of a file that a site may not overwrite.
 //!
@@ -35,6 +36,7 @@ pub(crate) mod access;
 mod adaptation;
 pub(crate) mod attributes;
 pub(crate) mod backup;
+pub(crate) mod balancer_release;
 pub(crate) mod claim;
 pub(crate) mod declared;
 pub(crate) mod drift;

@@ -1,4 +1,4 @@
-//! Remembers the *release* that last passed on this host: the permanent keys and the local templates.
+//! Remembers the *release* that last passed on this host: the definition, the permanent keys and the local templates.
 //!
 //! The host renders that release again with the newest expiring keys, both to follow those keys while
 //! a newer release is held back, and for a rollback. Once the hook has seen an expiring key, the
@@ -6,15 +6,16 @@
 //! because no history of the cluster has them.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::{fmt, io};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 
 use oxetcd_base::util::digest::digest;
+use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_hookfile::schema::template::TemplateText;
 use oxetcd_rollout::host::release::{Facts, InputDigests};
 use oxetcd_system::host::atomic_file::remove_if_exists;
@@ -31,20 +32,19 @@ const FORMAT: u32 = 1;
 
 const KIND: &str = "release";
 
-/// What an operator has chosen for a hook. It has no expiring value, so it cannot become stale.
-#[derive(Debug)]
+/// The inputs that an operator has chosen for a hook. They have no expiring value, so they cannot become stale.
 pub(crate) struct Release {
     /// The digests of the release, without one of expiring keys.
     pub(crate) digests: InputDigests,
-    pub(crate) keys: Tree,
+    pub(crate) hook: Arc<Hook>,
+    pub(crate) keys: Arc<Tree>,
     /// The text of each template that is part of a local hook, by its destination.
     pub(crate) templates: BTreeMap<PathBuf, String>,
     /// The host's name and address, for a rendering while its daemon is down.
     pub(crate) host: HostFacts,
 }
 
-/// What one set of files is rendered from.
-#[derive(Debug)]
+/// The release and the facts from which one set of files is rendered.
 pub(crate) struct Basis {
     pub(crate) release: Arc<Release>,
     /// The keys of the release together with the facts.
@@ -83,6 +83,13 @@ impl Basis {
     }
 }
 
+/// Omits the keys, which include secrets.
+impl fmt::Debug for Basis {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Basis").finish_non_exhaustive()
+    }
+}
+
 impl Release {
     /// Describes the hook's present definition and templates, with the permanent keys of `tree`.
     pub(crate) fn capture(plan: &StatePlan, tree: &Tree) -> Self {
@@ -106,10 +113,16 @@ impl Release {
                 sources: digest(sources.map(String::as_bytes)),
                 expiring: String::new(),
             },
-            keys,
+            hook: Arc::clone(&plan.hook),
+            keys: Arc::new(keys),
             templates,
             host: plan.host.facts(),
         }
+    }
+
+    /// Returns whether this is a balancer's release, whose facts are the instances of its backends.
+    pub(crate) fn lists_instances(&self) -> bool {
+        !self.hook.backends().is_empty()
     }
 
     pub(crate) fn has_key(&self, key: &str) -> bool {
@@ -121,7 +134,7 @@ impl Release {
         facts.beside(|key| self.has_key(key)).to_digest()
     }
 
-    /// Reads the saved release, if it is the one with these `digests`.
+    /// Reads the saved release, if it is the one with these `digests`. `plan` is that of the version that last passed.
     pub(crate) fn load(
         plan: &StatePlan,
         digests: &InputDigests,
@@ -139,7 +152,8 @@ impl Release {
         }
         Some(Self {
             digests: saved.digests,
-            keys,
+            hook: Arc::clone(&plan.hook),
+            keys: Arc::new(keys),
             templates: templates.clone(),
             host: saved.host,
         })

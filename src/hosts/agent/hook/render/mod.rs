@@ -11,10 +11,8 @@
 //! - `empty_source` waits while a template file is empty because it is being overwritten.
 //! - `migrate` keeps an upgrade from changing the file of a template that has become strict, and
 //!   `halted_state` keeps it from resuming a halt.
-//! - `balancer_inputs` keeps the inputs from which a balancer renders other instances.
 //! - `checkout` renders the hooks of a checkout, for `etcdctl render`.
 
-pub(crate) mod balancer_inputs;
 pub(crate) mod checkout;
 mod complete;
 pub(crate) mod empty_source;

@@ -20,11 +20,11 @@ use oxetcd_template::sandbox::{self, Job, Rendering};
 use oxetcd_template::usage::KeyUsage;
 use oxetcd_template::watched::tree::Tree;
 
-use super::balancer_inputs::BalancerInputs;
 use super::migrate::refuse_other_result;
 use crate::hook::keys::instances::to_backends;
 use crate::hook::output::Signature;
 use crate::hook::plan::state::StatePlan;
+use crate::hook::record::balancer_release;
 use crate::hook::record::origin::find_hold;
 use crate::hook::record::owned::Removals;
 use crate::hook::record::release::Basis;
@@ -70,9 +70,7 @@ pub(crate) struct Prepared {
     /// The result of checking the hook file and its templates for edits. Set only for a hook with
     /// `rollout`.
     pub(crate) sources: SourceCheck,
-    /// The rendering inputs, with which a balancer renders these files again when its backends change.
-    pub(crate) inputs: Option<Arc<BalancerInputs>>,
-    /// What the files were rendered from. Set only for a hook that rolls back or takes turns.
+    /// The release and the facts of the files. Set only for a hook that rolls back or takes turns.
     pub(crate) basis: Option<Arc<Basis>>,
     /// The secrets that are masked in the output of the hook's commands.
     pub(crate) secrets: Arc<Secrets>,
@@ -159,19 +157,20 @@ impl Prepared {
         } else {
             plan.digest_values(tree)
         };
-        let inputs = BalancerInputs::capture(plan, tree).map(Arc::new);
-        let digest = match (&files, &inputs) {
-            // A change of the instances is no edit, so a balancer's inputs identify its version.
-            (_, Some(inputs)) => inputs.digest.clone(),
+        let mut basis = None;
+        if plan.keeps_releases() {
+            basis = Some(Arc::new(Basis::capture(plan, tree)));
+        }
+
+        let release = basis.as_ref().map(|basis| &*basis.release);
+        let digest = match (&files, release.and_then(balancer_release::to_digest)) {
+            // A change of the instances is no edit, so a balancer's release identifies its version.
+            (_, Some(digest)) => digest,
             (Ok(_), None) if !plan.has_templates() => tree_digest.clone(),
             (Ok(files), None) => digest_paths(plan, files),
             (Err(error), None) => digest([error.to_string().as_bytes()]),
         };
 
-        let mut basis = None;
-        if plan.keeps_releases() {
-            basis = Some(Arc::new(Basis::capture(plan, tree)));
-        }
         let state = match &basis {
             _ if plan.at_once.is_none() => String::new(),
             Some(basis) if plan.refreshes() || basis.digests.expiring.is_empty() => {
@@ -197,7 +196,6 @@ impl Prepared {
             digest,
             signature,
             sources: SourceCheck::default(),
-            inputs,
             basis,
             secrets: Arc::new(collect_secrets(plan, tree)),
         }

@@ -1,16 +1,22 @@
-//! Renders a release other than the present one. A refresh, a rollback and a new host in a halted
-//! rollout all do that here, and always with the facts that the caller knows to be the newest.
+//! Renders a release other than the present one. A refresh, a rollback, a balancer that follows its backends and
+//! a new host in a halted rollout all do that here, and always with the facts that the caller knows to be the newest.
 
 use std::sync::Arc;
 
 use oxetcd_client::Client;
+use oxetcd_hookfile::copies::list_wanted;
+use oxetcd_hookfile::render::{PrepareError, Templates};
+use oxetcd_hookfile::wanted::{Content, Rendered};
 use oxetcd_rollout::host::release::Facts;
+use oxetcd_template::sandbox;
 use oxetcd_template::watched::tree::Tree;
 
 use super::prepare::{Prepared, look_up_host, prepare};
 use super::secrecy::hide_secrets;
+use crate::hook::keys::instances::to_backends;
 use crate::hook::plan::state::StatePlan;
 use crate::hook::record::release::{Basis, Release};
+use crate::hook::record::site::BackendLists;
 
 /// The inputs of a rendering of an earlier release.
 pub(crate) struct ReleaseRendering<'a> {
@@ -66,5 +72,52 @@ impl ReleaseRendering<'_> {
         tree.index = self.index;
         let plan = self.release.to_rendering_plan(self.plan);
         (Arc::new(plan), Arc::new(tree))
+    }
+}
+
+impl Release {
+    /// Returns all paths of a balancer with the instances in `lists`.
+    pub(crate) async fn render_paths(
+        &self,
+        plan: &StatePlan,
+        lists: &BackendLists,
+    ) -> Result<Vec<Rendered>, PrepareError> {
+        let texts = self.render_texts(plan, lists).await?;
+        list_wanted(&self.hook, &self.keys, texts, &plan.list_owners()).map_err(PrepareError::Copy)
+    }
+
+    /// Returns the file of each template of a balancer with the instances in `lists`, without a mode or an owner.
+    pub(crate) async fn render_templates(
+        &self,
+        plan: &StatePlan,
+        lists: &BackendLists,
+    ) -> Result<Vec<Rendered>, Arc<PrepareError>> {
+        let texts = self.render_texts(plan, lists).await?;
+        let dests = self
+            .hook
+            .templates
+            .iter()
+            .map(|template| template.dest.clone());
+        let contents = texts.into_iter().map(|text| Content::File(text.into()));
+        Ok(dests
+            .zip(contents)
+            .map(|(dest, content)| Rendered::new(dest, content))
+            .collect())
+    }
+
+    async fn render_texts(
+        &self,
+        plan: &StatePlan,
+        lists: &BackendLists,
+    ) -> Result<Vec<String>, PrepareError> {
+        let templates = Templates {
+            hook: &self.hook,
+            ..plan.to_templates()
+        };
+        let mut job = templates.to_job(&self.keys, self.host.clone())?;
+        if let Some(site) = &mut job.site {
+            site.backends = to_backends(lists);
+        }
+        Ok(sandbox::run(job, &self.keys).await?.texts)
     }
 }

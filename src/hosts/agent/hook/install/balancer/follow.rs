@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-use oxetcd_hookfile::copies::list_wanted;
 use oxetcd_hookfile::render::PrepareError;
 use oxetcd_hookfile::wanted::{Rendered, to_digests};
 
@@ -20,9 +19,9 @@ use crate::hook::output::write_new;
 use crate::hook::plan::state::StatePlan;
 use crate::hook::process::shutdown::Stage;
 use crate::hook::record::good::FileSet;
+use crate::hook::record::release::{Basis, Release};
 use crate::hook::record::site::BackendLists;
 use crate::hook::record::unchecked::{UncheckedFiles, restore_old_files};
-use crate::hook::render::balancer_inputs::BalancerInputs;
 use crate::hook::render::prepare::Prepared;
 
 impl Applier {
@@ -93,18 +92,18 @@ impl Applier {
 
     /// Renders a balancer's edit again with the recorded instances, which may have changed since.
     pub(crate) async fn refresh_backends(&self, prepared: &mut Prepared) {
-        let Some(inputs) = &prepared.inputs else {
+        let basis = prepared.basis.as_ref();
+        let Some(Basis { release, .. }) = basis
+            .map(Arc::as_ref)
+            .filter(|basis| basis.release.lists_instances())
+        else {
             return;
         };
         if matches!(&prepared.files, Err(error) if matches!(**error, PrepareError::Claim(_))) {
             return;
         }
 
-        let texts = Box::pin(inputs.render_texts(&self.plan, &self.record.site.backends)).await;
-        let files = texts.and_then(|texts| {
-            list_wanted(&inputs.hook, &inputs.tree, texts, &self.plan.list_owners())
-                .map_err(PrepareError::Copy)
-        });
+        let files = Box::pin(release.render_paths(&self.plan, &self.record.site.backends)).await;
         prepared.files = files.map_err(Arc::new);
     }
 
@@ -147,39 +146,39 @@ impl Applier {
             recorded.or_insert_with(|| list.clone());
         }
 
-        let inputs = match (&balancer.installed, self.record.is_command_pending) {
+        let release = match (&balancer.installed, self.record.is_command_pending) {
             (Installed::Unusable, true) => {
                 self.record.site.backends = lists;
                 return Ok(false);
             }
-            (Installed::OnTrial(inputs), true) => inputs.clone(),
+            (Installed::OnTrial(release), true) => release.clone(),
             _ if balancer.passed.is_none() && self.record.site.inputs.is_some() => {
                 let reason = "the saved templates are lost; apply a version that passes";
                 return Err(ApplyError::Postponed(reason.to_owned()));
             }
             _ => balancer.passed.clone(),
         };
-        let Some(inputs) = inputs else {
+        let Some(release) = release.filter(|release| release.lists_instances()) else {
             // Only the first turn can change a list that another hook or a person has written.
             let has_foreign_list = mentions_instance(&self.plan, &lists);
             self.record.site.backends = lists;
             return Ok(!has_foreign_list);
         };
 
-        let installed = Arc::new(with_commands_of(&self.plan, &inputs));
+        let installed = Arc::new(with_commands_of(&self.plan, &release));
         let present = std::mem::replace(&mut self.plan, installed);
-        let result = self.load_lists(&inputs, lists).await;
+        let result = self.load_lists(&release, lists).await;
         self.plan = present;
         result.map(|()| true)
     }
 
     async fn load_lists(
         &mut self,
-        inputs: &BalancerInputs,
+        release: &Release,
         lists: BackendLists,
     ) -> Result<(), ApplyError> {
-        let mut files = inputs
-            .render(&self.plan, &lists)
+        let mut files = release
+            .render_templates(&self.plan, &lists)
             .await
             .map_err(ApplyError::Prepare)?;
 
@@ -234,15 +233,15 @@ impl Applier {
 
     /// Puts the recorded instances into the last good files, so that a rollback keeps them.
     async fn update_good_files(&mut self) -> Result<(), ApplyError> {
-        let Some(inputs) = self
+        let Some(release) = self
             .balancer
             .as_ref()
             .and_then(|balancer| balancer.passed.clone())
         else {
             return Ok(());
         };
-        let files = inputs
-            .render(&self.plan, &self.record.site.backends)
+        let files = release
+            .render_templates(&self.plan, &self.record.site.backends)
             .await
             .map_err(ApplyError::Prepare)?;
 
@@ -272,17 +271,17 @@ fn mentions_instance(plan: &StatePlan, lists: &BackendLists) -> bool {
     })
 }
 
-/// Returns `plan` with the check and the reload of the version in `inputs`.
-fn with_commands_of(plan: &StatePlan, inputs: &BalancerInputs) -> StatePlan {
+/// Returns `plan` with the check and the reload of the version in `release`.
+fn with_commands_of(plan: &StatePlan, release: &Release) -> StatePlan {
     let mut plan = plan.clone();
-    plan.hook = Arc::clone(&inputs.hook);
+    plan.hook = Arc::clone(&release.hook);
 
     plan.unit_turn = None;
 
     // Only reload the main unit, because a dead backend gets requests until that is done.
-    Arc::make_mut(&mut plan.spec).words = match inputs.hook.site_unit() {
+    Arc::make_mut(&mut plan.spec).words = match release.hook.site_unit() {
         Some(unit) => Vec::from(["systemctl", "reload-or-restart", unit].map(OsString::from)),
-        None => inputs.hook.words.iter().map(OsString::from).collect(),
+        None => release.hook.words.iter().map(OsString::from).collect(),
     };
     plan
 }

@@ -16,7 +16,7 @@ use crate::hook::record::declared::find_declaring_hook;
 use crate::hook::record::state_file::RecordFile;
 use crate::hook::status::notify::Notify;
 
-/// Follows with the last good inputs until `stage` rises, or another hook takes one of the files.
+/// Follows with the last good release until `stage` rises, or another hook takes one of the files.
 /// Returns at once if the hook is no working balancer. Holds the lock of the state file meanwhile.
 ///
 /// A balancer that cannot follow stays a follower, and so blocks withdrawals until its retirement

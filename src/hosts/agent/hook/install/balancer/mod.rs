@@ -2,13 +2,13 @@
 //!
 //! A *balancer* is a hook whose templates list instances. Its edits take turns, and are rendered
 //! with the instances in its state file. It *follows* other instances without a turn, by rendering
-//! the inputs of its installed files again.
+//! the release of its installed files again, because the instances are its facts.
 //!
 //! - `follow` has the steps of following.
 //! - `rebuild` keeps the instances that have yet to appear in a new cluster.
 //! - `leaving` follows while a removed balancer waits for its retirement.
 //!
-//! `keys::instances` watches the announcements, and `render::balancer_inputs` keeps the inputs.
+//! `keys::instances` watches the announcements, and `record::balancer_release` saves the release.
 
 mod follow;
 pub(crate) mod leaving;
@@ -31,9 +31,10 @@ use oxetcd_template::watched::subject::Subject;
 use crate::hook::keys::feed::{Feed, Feeds, Relisting};
 use crate::hook::keys::instances::{self, Instances};
 use crate::hook::plan::state::StatePlan;
+use crate::hook::record::balancer_release;
+use crate::hook::record::release::Release;
 use crate::hook::record::site::SiteRecord;
 use crate::hook::record::state_file::RenderRecord;
-use crate::hook::render::balancer_inputs::BalancerInputs;
 use crate::hook::sleep_until;
 use crate::hook::status::notify::Notify;
 use crate::hook::status::{self, Following};
@@ -44,8 +45,8 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(10);
 
 pub(crate) struct Balancer {
-    /// The inputs of the last good files, or `None` if those files list no instances.
-    pub(super) passed: Option<Arc<BalancerInputs>>,
+    /// The release of the last good files, or `None` if those files list no instances.
+    pub(super) passed: Option<Arc<Release>>,
     /// The files that are in place. It applies only while the hook's command is pending.
     pub(super) installed: Installed,
     /// The last cluster in which the hook has found its own keys.
@@ -65,7 +66,7 @@ pub(crate) struct Balancer {
 /// The version of a balancer's files during an unfinished change.
 pub(crate) enum Installed {
     Passed,
-    OnTrial(Option<Arc<BalancerInputs>>),
+    OnTrial(Option<Arc<Release>>),
     /// The files must not be loaded, because a retry or a rollback has yet to replace them.
     Unusable,
 }
@@ -81,9 +82,9 @@ impl Balancer {
     ) -> Option<Self> {
         let site = plan.hook.site_name()?;
         let saved = record.site.inputs.as_deref();
-        let passed = saved.and_then(|digest| BalancerInputs::load(plan, digest));
+        let passed = saved.and_then(|digest| balancer_release::load(plan, digest));
 
-        let earlier = passed.iter().flat_map(|inputs| inputs.hook.backends());
+        let earlier = passed.iter().flat_map(|release| release.hook.backends());
         let prefixes: BTreeMap<String, String> = earlier
             .chain(plan.hook.backends())
             .map(|service| (service.clone(), instances_prefix(site, service)))
@@ -165,9 +166,9 @@ impl Balancer {
         self.due_at = Some(Instant::now());
     }
 
-    /// Records that the installed files, which were rendered from `inputs`, are now the last good ones.
-    pub(crate) fn pass(&mut self, inputs: Option<Arc<BalancerInputs>>) {
-        self.passed = inputs;
+    /// Records that the installed files, which were rendered from `release`, are now the last good ones.
+    pub(crate) fn pass(&mut self, release: Option<Arc<Release>>) {
+        self.passed = release.filter(|release| release.lists_instances());
         self.install(Installed::Passed);
     }
 

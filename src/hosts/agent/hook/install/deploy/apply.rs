@@ -30,13 +30,13 @@ use crate::hook::plan::state::{FilePlan, StatePlan};
 use crate::hook::process::environment::hook_variables;
 use crate::hook::process::shutdown::Stage;
 use crate::hook::record::backup;
+use crate::hook::record::balancer_release;
 use crate::hook::record::good::FileSet;
 use crate::hook::record::lock_file::Lock;
 use crate::hook::record::owned::OwnedPaths;
-use crate::hook::record::release::Basis;
+use crate::hook::record::release::{Basis, Release};
 use crate::hook::record::state_file::{RecordFile, RenderRecord};
 use crate::hook::record::unchecked::{UncheckedFiles, install_all};
-use crate::hook::render::balancer_inputs::BalancerInputs;
 use crate::hook::render::prepare::Prepared;
 use crate::hook::status::HookUnits;
 use crate::hook::status::tail::OutputTail;
@@ -86,7 +86,6 @@ pub(crate) struct StagedChange {
     /// Whether the service must load a changed path, or the changed keys of a hook without templates.
     /// Hand-written announcers are no part of the service.
     alters_service: bool,
-    pub(crate) inputs: Option<Arc<BalancerInputs>>,
     pub(crate) basis: Option<Arc<Basis>>,
     /// Whether the hook's command runs even if no file or key has changed.
     pub(crate) is_forced: bool,
@@ -114,6 +113,11 @@ pub(crate) struct StagedChange {
 }
 
 impl StagedChange {
+    /// Returns the release of the files, if the hook keeps its releases.
+    pub(crate) fn find_release(&self) -> Option<Arc<Release>> {
+        self.basis.as_ref().map(|basis| Arc::clone(&basis.release))
+    }
+
     /// Waits until the file replacements are synced to disk.
     pub(crate) async fn wait_until_durable(&mut self) -> Result<(), ApplyError> {
         if let Some(work) = self.deferred.take() {
@@ -222,7 +226,6 @@ impl Applier {
             is_missing,
             is_partial,
             removals,
-            inputs,
             basis,
             ..
         } = prepared;
@@ -271,7 +274,6 @@ impl Applier {
         Ok(StagedChange {
             lines: lines.collect(),
             alters_service: has_key_changes || self.alters_service(&changed, &new),
-            inputs,
             basis,
             obsolete_units: self.list_obsolete_units(&pruned, &restored, &changed),
             index,
@@ -376,7 +378,7 @@ impl Applier {
 
         self.record
             .replace_files(std::mem::take(&mut change.digests), change.index);
-        self.note_installed(Installed::OnTrial(change.inputs.clone()));
+        self.note_installed(Installed::OnTrial(change.find_release()));
         Ok(())
     }
 
@@ -448,12 +450,13 @@ impl Applier {
         if self.plan.is_service() || !self.record.site.is_empty() {
             self.record.pass_in_site(&self.plan, &self.client, &change);
 
-            let inputs = change.inputs.take();
+            let release = change.find_release();
             if let Some(balancer) = &mut self.balancer {
-                balancer.pass(inputs.clone());
+                balancer.pass(release.clone());
             }
 
-            let saving = self.on_disk(move |plan, _| BalancerInputs::save(plan, inputs.as_deref()));
+            let saving =
+                self.on_disk(move |plan, _| balancer_release::save(plan, release.as_deref()));
             self.warn_on_error(saving.await);
         }
 

@@ -61,10 +61,10 @@ impl Applier {
 
     /// Finds the release that last passed in memory, in the state directory or in the cluster's history.
     pub(super) async fn find_passed_release(&mut self) -> Result<Arc<Release>, ApplyError> {
-        let Self { record, keys, .. } = self;
-        if let (None, Some(digests)) = (&keys.passed, &record.ledger.passed) {
-            keys.passed = Release::load(&self.plan, digests, &record.templates).map(Arc::new);
-            keys.saved = keys.passed.as_ref().map(|release| release.digests.clone());
+        if let (None, Some(digests)) = (&self.keys.passed, &self.record.ledger.passed) {
+            let saved = Release::load(&self.to_passed_plan(), digests, &self.record.templates);
+            self.keys.saved = saved.as_ref().map(|release| release.digests.clone());
+            self.keys.passed = saved.map(Arc::new);
         }
         if self.keys.passed.is_none() {
             self.keys.passed = self.read_passed_release().await.map(Arc::new);
@@ -80,7 +80,8 @@ impl Applier {
     async fn read_passed_release(&self) -> Option<Release> {
         let digests = self.record.ledger.passed.as_ref()?;
         let wanted = digests.to_view(self.record.index);
-        let subjects = self.to_passed_plan().watched_subjects();
+        let plan = self.to_passed_plan();
+        let subjects = plan.watched_subjects();
         let reading = read_past(&self.client, &subjects, &wanted, TurnScope::Releases);
 
         Some(Release {
@@ -88,7 +89,8 @@ impl Applier {
                 expiring: String::new(),
                 ..digests.clone()
             },
-            keys: Box::pin(reading).await?.without_expiring(),
+            hook: Arc::clone(&plan.hook),
+            keys: Arc::new(Box::pin(reading).await?.without_expiring()),
             templates: self.record.templates.clone(),
             host: self.plan.host.facts(),
         })

@@ -7,6 +7,7 @@ use oxetcd_hookfile::schema::file::Hook;
 
 use crate::hook::install::deploy::StagedChange;
 use crate::hook::plan::state::StatePlan;
+use crate::hook::record::balancer_release;
 use crate::hook::record::registration::REQUEST_TIMEOUT;
 use crate::hook::record::site::SiteRecord;
 use crate::hook::record::state_file::RenderRecord;
@@ -32,7 +33,9 @@ impl RenderRecord {
 
         let site = &mut self.site;
         site.forget_other_switches(plan.hook.site_units());
-        site.inputs = change.inputs.as_ref().map(|inputs| inputs.digest.clone());
+        site.inputs = change
+            .find_release()
+            .and_then(|release| balancer_release::to_digest(&release));
         site.backends
             .retain(|service, _| plan.hook.backends().contains(service));
         site.stopped_announcers

@@ -88,7 +88,6 @@ impl Retirement {
             digest: String::new(),
             signature: Signature::new(),
             sources: SourceCheck::default(),
-            inputs: None,
             basis: None,
             secrets: Arc::default(),
             removals: Default::default(),

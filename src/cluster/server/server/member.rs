@@ -68,6 +68,7 @@ pub(super) struct Member {
     handle: Handle,
     listener: Arc<Listener>,
     membership: Membership,
+    reports: Arc<Reports>,
     /// Background tasks, such as the disk monitor. Dropping the set aborts them.
     tasks: JoinSet<()>,
     /// The task that watches for damage to this member's store. It finishes, with a description of
@@ -181,7 +182,7 @@ impl Member {
         let search = Search::new(config, &local, member.clone().into())?;
         let mut tasks = search.start(&handle, &inbox);
         tasks.spawn(record_members(known.clone(), disk.clone(), cluster));
-        tasks.spawn(reports.follow());
+        tasks.spawn(reports.clone().follow());
         if let Some(reporter) = reporter {
             tasks.spawn(keep_statuses(reporter, disk.clone()));
         }
@@ -229,6 +230,7 @@ impl Member {
             handle,
             listener,
             membership,
+            reports,
             tasks,
             damaged,
             superseded,
@@ -263,6 +265,10 @@ impl Member {
 
     pub(super) fn handle(&self) -> Handle {
         self.handle.clone()
+    }
+
+    pub(super) fn reports(&self) -> Arc<Reports> {
+        self.reports.clone()
     }
 
     pub(super) fn client_endpoint(&self) -> Endpoint {

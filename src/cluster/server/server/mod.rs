@@ -263,6 +263,7 @@ impl Server {
                 stepped = self.step() => stepped?,
                 signal = &mut shutdown => {
                     info!("{signal}: stopping");
+                    reporting::report_power_off(&self.reporter, self.send_report()).await;
                     break;
                 }
             }
@@ -324,6 +325,23 @@ impl Server {
         drop(removed);
         info!("stopped");
         stopped
+    }
+
+    /// Returns a future that delivers this host's current report to the members.
+    fn send_report(&self) -> impl Future<Output = ()> + use<> {
+        let (reports, leader) = match &self.role {
+            Role::Member(member) | Role::Joining(member, _) => (Some(member.reports()), None),
+            Role::Standby(standby) => (None, standby.leader().borrow().clone()),
+            Role::Removed(_) | Role::None => (None, None),
+        };
+        let (reporter, tls) = (self.reporter.clone(), self.tls.access.pages.clone());
+
+        async move {
+            match reports {
+                Some(reports) => reports.share_own_report().await,
+                None => reporting::send_as_standby(&reporter, &tls, leader).await,
+            }
+        }
     }
 
     fn is_starting(&self) -> bool {

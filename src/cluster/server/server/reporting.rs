@@ -4,6 +4,7 @@
 //! saves its hook and service statuses to disk so that they survive a restart.
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -46,6 +47,12 @@ const REPORT_PAUSE: Duration = Duration::from_millis(100);
 /// Polling is needed because not every change sends a notification.
 const SAVE_INTERVAL: Duration = Duration::from_secs(10);
 
+/// The variable with the path that the service manager creates before it stops this daemon for a power-off.
+const POWER_OFF_MARK: &str = "OXETCD_POWER_OFF_MARK";
+
+/// The longest time for which the last report delays a power-off.
+const LAST_REPORT_TIMEOUT: Duration = Duration::from_secs(3);
+
 pub(super) fn open(config: &MemberConfig, tls: &Tls, role: Role) -> Arc<Reporter> {
     let report = Report {
         name: config.name.clone(),
@@ -59,6 +66,7 @@ pub(super) fn open(config: &MemberConfig, tls: &Tls, role: Role) -> Arc<Reporter
             .ok()
             .map(|id| report::digest_machine_id(&id)),
         is_starting: true,
+        is_powering_off: false,
         certificate_expiry: None,
         refusal: None,
         refused: Vec::new(),
@@ -78,6 +86,19 @@ pub(super) fn open(config: &MemberConfig, tls: &Tls, role: Role) -> Arc<Reporter
         let expiries = ports.map(Acceptor::expiry).chain(connector_expiry);
         expiries.filter(|expiry| *expiry != 0).min()
     }))
+}
+
+/// Tells the cluster if this daemon stops because its host powers off. `send` delivers the current report.
+pub(super) async fn report_power_off(reporter: &Reporter, send: impl Future<Output = ()>) {
+    let is_marked = std::env::var_os(POWER_OFF_MARK).is_some_and(|mark| Path::new(&mark).exists());
+    if !is_marked {
+        return;
+    }
+
+    info!("host powering off");
+    reporter.note_power_off();
+    // Ignore a failure, because the members also notice the host's silence.
+    let _ = timeout(LAST_REPORT_TIMEOUT, send).await;
 }
 
 /// Restores the hook and service statuses from the member's last run. Returns a future that saves
@@ -152,6 +173,22 @@ impl WorkerReports {
         keep_orders(&self.reporter, response.headers());
         let result = response.headers().get(HEARTBEAT_HEADER).cloned();
         self.polled.send_replace(Some((member.clone(), result)));
+    }
+
+    /// Tells a member if this worker stops because its host powers off.
+    pub(super) async fn report_power_off(&self, upstream: &Upstream) {
+        let send = async {
+            let members = upstream.route.borrow().members.clone();
+            for member in &members {
+                let sending = fetch(upstream, member, make_put(&self.report().report));
+                if let Ok(Ok(response)) = timeout(LAST_REPORT_TIMEOUT / 3, sending).await
+                    && response.status().is_success()
+                {
+                    return;
+                }
+            }
+        };
+        report_power_off(&self.reporter, send).await;
     }
 
     /// Sends this host's report whenever it changes or a member asks for it. Runs separately from
@@ -261,6 +298,13 @@ pub(super) async fn report_as_standby(
 
         pace.pause(REPORT_PAUSE).await;
         let _ = timeout(INTERVAL.saturating_sub(REPORT_PAUSE), changes.changed()).await;
+    }
+}
+
+/// Sends a standby's current report to the leader once.
+pub(super) async fn send_as_standby(reporter: &Reporter, tls: &Connector, leader: Option<Member>) {
+    if let Some(address) = leader.and_then(|leader| peer_address(&leader.peer_url).ok()) {
+        let _ = http::request(tls, &address, make_put(&reporter.report()), INTERVAL).await;
     }
 }
 

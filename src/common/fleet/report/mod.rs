@@ -314,6 +314,9 @@ pub struct Report {
     /// sent it their status yet.
     #[serde(default)]
     pub is_starting: bool,
+    /// Whether this is the last report before the host powers off. A reboot or a restart of the daemon does not set it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_powering_off: bool,
     /// The earliest expiry among the host's certificates, in seconds since 1970.
     pub certificate_expiry: Option<i64>,
     /// The reason why this member last refused the report of another host. Omitted if that refusal

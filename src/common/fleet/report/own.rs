@@ -114,6 +114,11 @@ impl Reporter {
         report.role = role;
     }
 
+    /// Sets [`Report::is_powering_off`] in all further reports.
+    pub fn note_power_off(&self) {
+        self.state().report.is_powering_off = true;
+    }
+
     /// Replaces the statuses that one local process, such as an announcer, has reported.
     pub fn push(&self, push: Push) {
         let mut state = self.state();

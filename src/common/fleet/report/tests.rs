@@ -28,6 +28,7 @@ fn report(name: &str, items: Items) -> Report {
         version: "1".to_owned(),
         started: 100,
         is_starting: false,
+        is_powering_off: false,
         certificate_expiry: None,
         refusal: None,
         instance: None,

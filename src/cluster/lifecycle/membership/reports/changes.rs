@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -73,6 +74,13 @@ impl Reports {
             pace.pause(NOTICE_PAUSE).await;
             while deliveries.try_join_next().is_some() {}
         }
+    }
+
+    /// Tells the other members about this member's own report, and waits until they have fetched it.
+    pub async fn share_own_report(&self) {
+        let notice = Query::Changed(self.local.name.clone(), vec![self.local.name.clone()]);
+        let others = self.list_others();
+        join_all(others.iter().map(|member| self.ask::<()>(member, &notice))).await;
     }
 
     /// Takes as many names as fit into one notice, in sorted order.

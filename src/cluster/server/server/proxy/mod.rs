@@ -28,7 +28,7 @@ use super::exposure::warn_of_public_ports;
 use super::port_setup::connection_policy;
 use super::reporting::{self, WorkerReports};
 use super::{Port, Tls, monitoring, unix_socket};
-use crate::http::proxy::{ProxyApi, ProxyRenewals, Route};
+use crate::http::proxy::{ProxyApi, ProxyRenewals, Route, Upstream};
 use crate::http::{self, Endpoint, Protocols};
 use enrolment::Enrolment;
 pub(super) use tracker::Tracker;
@@ -38,6 +38,8 @@ pub(super) use tracker::Tracker;
 pub(super) struct Proxy {
     pub(super) tls: Tls,
     pub(super) route: watch::Receiver<Route>,
+    reports: Arc<WorkerReports>,
+    upstream: Arc<Upstream>,
     ports: Vec<Port>,
     stop: watch::Sender<bool>,
     _tracker: JoinSet<()>,
@@ -132,7 +134,7 @@ impl Proxy {
 
         let mut tasks = JoinSet::from_iter([tracker.run()]);
         tasks.spawn(witness::run(reports.clone(), api.upstream.clone()));
-        tasks.spawn(reports.run(api.upstream.clone()));
+        tasks.spawn(reports.clone().run(api.upstream.clone()));
         if let Some(enrolment) = enrolment {
             tasks.spawn(enrolment.run(api.upstream.clone()));
         }
@@ -151,6 +153,8 @@ impl Proxy {
         Ok(Self {
             tls,
             route,
+            reports,
+            upstream: api.upstream.clone(),
             ports,
             stop,
             _tracker: tasks,
@@ -161,6 +165,7 @@ impl Proxy {
     pub(super) async fn run(self, shutdown: impl Future<Output = &'static str>) {
         let signal = shutdown.await;
         info!("{signal}: stopping");
+        self.reports.report_power_off(&self.upstream).await;
         self.stop.send_replace(true);
         for port in self.ports {
             port.close().await;

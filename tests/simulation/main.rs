@@ -29,6 +29,7 @@ use std::time::Duration;
 use oxetcd_testing::effort::quick_or_full;
 
 use host_bug::HostBug;
+use world::silent_voters::Replacement;
 use world::{Outcome, World};
 
 #[global_allocator]
@@ -124,10 +125,33 @@ fn a_leader_with_a_full_disk_hands_the_lead_over() {
 }
 
 #[test]
-fn a_silent_voter_is_removed_only_for_a_replacement() {
-    for seed in 1..=quick_or_full(8, 40) {
-        let result = World::new(seed).replace_silent_voters(seed % 2 == 0);
-        assert_eq!(result, Ok(()), "seed {seed}");
+fn a_lost_voter_is_replaced_without_risk_to_the_quorum() {
+    let worlds = (1..).map(|seed| (seed, World::new(seed)));
+    let worlds = worlds.filter(|(_, world)| world.survives_a_loss());
+    for (case, (seed, world)) in (0..quick_or_full(16, 320)).zip(worlds) {
+        let plan = Replacement {
+            is_full: case & 1 != 0,
+            is_new_first: case & 2 != 0,
+            is_partition: case & 4 != 0,
+            returns: case & 8 != 0,
+        };
+        assert_eq!(world.replace_voter(plan), Ok(()), "seed {seed}, {plan:?}");
+    }
+}
+
+#[test]
+fn a_voter_keeps_its_seat_for_a_minute_and_until_a_new_host_comes() {
+    for (delay, expected) in [(1, 60), (70, 70)] {
+        let world = (1..).map(World::new).find(World::survives_a_loss);
+        let kept = world
+            .expect("a seed")
+            .measure_replacement(Duration::from_secs(delay));
+        let seconds = kept.expect("no violation").as_secs_f64();
+        let expected = f64::from(expected);
+        assert!(
+            (expected - 0.1..expected + 2.0).contains(&seconds),
+            "{seconds} s"
+        );
     }
 }
 

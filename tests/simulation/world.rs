@@ -4,7 +4,7 @@ mod damage;
 mod final_checks;
 mod full_disk;
 mod messages;
-mod silent_voters;
+pub mod silent_voters;
 mod slow_links;
 
 use std::cmp::Ordering;

@@ -67,6 +67,11 @@ impl FleetRecords {
         self.state().hosts.get(host)?.drains.get(&cause)
     }
 
+    /// Returns whether `host` is drained for a reboot under the reboot lock.
+    pub fn is_rebooting(&self, host: &str) -> bool {
+        self.state().has_drain(host, Cause::Reboot)
+    }
+
     /// Lists every host that is drained, is not yet back in service, has a queued reboot, or runs a
     /// service instance. Such a host can delay other hosts, even without sharing a rollout with
     /// them.

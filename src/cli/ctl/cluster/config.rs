@@ -23,7 +23,7 @@ const SETTINGS: [(&str, &str); 3] = [
     ),
     (
         "removeDelay",
-        "seconds until a standby or a new member replaces an unreachable one",
+        "seconds for which a member keeps its seat while it reboots under the lock; any other silent one yields after at most 60",
     ),
     ("syncInterval", "seconds between two checks of a standby"),
 ];

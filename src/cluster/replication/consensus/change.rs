@@ -121,7 +121,7 @@ pub(super) fn plan(
             decide_admission(request, cluster, store, liveness).map(|_| Plan::Nothing)
         }
 
-        ClusterChange::Promote(id) => Ok(plan_caught_up(*id, store, configuration)),
+        ClusterChange::Promote(id) => Ok(plan_caught_up(*id, store, configuration, liveness)),
         ClusterChange::Requested(MemberChange::Add {
             permit,
             learners_max,
@@ -204,7 +204,12 @@ fn decide_admission(
 
 /// Plans the promotion of a learner that has caught up. A member that was explicitly added as a
 /// learner stays one until an operator promotes it.
-fn plan_caught_up(id: MemberId, store: &Store, configuration: &Configuration) -> Plan {
+fn plan_caught_up(
+    id: MemberId,
+    store: &Store,
+    configuration: &Configuration,
+    liveness: &Liveness,
+) -> Plan {
     let steps = vec![Step::AddVoter(id.get())];
     match (store.permit(id), store.stays_learner(id)) {
         _ if !configuration.learners.contains(&id.get()) => Plan::Nothing,
@@ -212,6 +217,10 @@ fn plan_caught_up(id: MemberId, store: &Store, configuration: &Configuration) ->
         // it to join.
         (Some(_), true) => Plan::ChangePermits(PermitChange::Hold(id), Vec::new()),
         (None, true) => Plan::Nothing,
+        // The leader asks again at each tick. Where only operators remove members, no voter would ever yield.
+        (_, false) if !store.is_etcd3() && !liveness.may_promote(&read_settings(store)) => {
+            Plan::Nothing
+        }
         (None, false) if !store.is_forming() => Plan::Propose(Command::Tick, steps),
         (_, false) => Plan::ChangePermits(PermitChange::Promote(id), steps),
     }

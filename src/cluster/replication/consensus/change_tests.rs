@@ -57,7 +57,7 @@ impl Scene {
             voters: ids.into_iter().collect(),
             learners: [].into(),
             last_heard: ids.iter().map(|id| (*id, ago(id))).collect(),
-            size_when_heard: [].into(),
+            awaited: [].into(),
             led_for: hour,
             silence_max: Duration::from_secs(1),
             confirmed_within: Duration::MAX,

@@ -52,7 +52,7 @@ pub enum Admission {
 /// - [`Refusal::NameTaken`]: another member has its name and may be alive, or the one that asks is a member
 ///   already and would change its name to that.
 /// - [`Refusal::CannotReplace`]: its dead namesake cannot be removed without loss of the quorum.
-/// - [`Refusal::Full`]: the cluster has as many members as its `activeSize`, and none has been silent for `removeDelay`.
+/// - [`Refusal::Full`]: the cluster has as many members as its `activeSize`, and none of them is lost.
 pub fn admit(request: &JoinRequest, state: &ClusterState<'_>) -> Result<Admission, Refusal> {
     let asking = &request.member;
     if let Some(theirs) = request.cluster.filter(|theirs| *theirs != state.cluster) {

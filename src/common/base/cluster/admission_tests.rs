@@ -51,7 +51,7 @@ impl Scene {
             removed_ids: [id(8)].into(),
             settings: Settings::default().with_active_size(4),
             liveness: Liveness {
-                size_when_heard: [].into(),
+                awaited: [].into(),
                 leader: id(1),
                 voters: members.iter().map(|member| member.id).collect(),
                 learners: BTreeSet::new(),

@@ -3,9 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::settings::ACTIVE_SIZE_MIN;
 use super::{MemberId, Settings};
 
-/// The time in which a new member must respond to the leader; then its slot is free again. A shorter `removeDelay`
+/// The silence after which a member is lost, and yields its seat to another host. A shorter `removeDelay` applies instead.
+const LOST_AFTER: Duration = Duration::from_secs(60);
+
+/// The time in which a new member must respond to the leader; then it is removed. A shorter `removeDelay`
 /// applies instead.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -20,8 +24,8 @@ pub struct Liveness {
     pub learners: BTreeSet<MemberId>,
     /// The time since the leader last heard from each other member; without those it never heard from.
     pub last_heard: BTreeMap<MemberId, Duration>,
-    /// The number of members that the cluster had when the leader last heard from each, or when it began to lead.
-    pub size_when_heard: BTreeMap<MemberId, usize>,
+    /// The members whose absence is planned, such as one that reboots under the lock. They keep their seats for `removeDelay`.
+    pub awaited: BTreeSet<MemberId>,
     /// The time it has led without a pause of its process: nothing was sent to it before.
     pub led_for: Duration,
     /// The longest silence of a living member: two election timeouts.
@@ -152,16 +156,34 @@ impl Liveness {
             .max_by_key(|id| (!self.may_be_alive(*id), self.learners.contains(id), *id))
     }
 
-    /// Returns the member to remove because it was silent for the cluster's `removeDelay`, the longest silent first; never at
-    /// the cost of the quorum.
+    /// Returns the member to remove because of its silence, the longest silent first; never at the cost of the quorum.
     ///
-    /// A voter keeps its seat until another voter has joined in its place, because it may still return and restore the quorum.
-    pub fn find_silent_member(&self, settings: &Settings) -> Option<MemberId> {
-        let replaced_voters = self.voters.iter().filter(|id| self.is_replaced(**id));
-        let candidates = self.learners.iter().chain(replaced_voters).copied();
-        let silent = candidates
-            .filter(|id| self.is_overdue(*id, settings) && self.check_removal(*id).is_ok());
-        silent.max_by_key(|id| (self.silence(*id), *id))
+    /// A lost voter yields only if other hosts fill the seats, because it may still return and restore the quorum. `caught_up`
+    /// is the number of learners that are ready to vote. They get their votes afterwards, so the quorum never depends on them.
+    pub fn find_silent_member(&self, settings: &Settings, caught_up: usize) -> Option<MemberId> {
+        let join_timeout = settings.remove_delay().min(JOIN_TIMEOUT);
+        let failed_learners =
+            (self.learners.iter()).filter(|id| self.silence(**id) >= join_timeout);
+
+        let lost = Vec::from_iter(self.voters.iter().filter(|id| self.is_lost(**id, settings)));
+        let applicants = (self.voters.len() + caught_up) as u64;
+        let is_crowded = applicants > count_voting_seats(applicants, lost.len() as u64, settings);
+        let replaced_voters = if is_crowded { lost } else { Vec::new() };
+
+        let silent = failed_learners.chain(replaced_voters).copied();
+        let removable = silent.filter(|id| self.check_removal(*id).is_ok());
+        removable.max_by_key(|id| (self.silence(*id), *id))
+    }
+
+    /// Returns whether a learner that has caught up may get its vote now.
+    ///
+    /// It waits while a voter is down and its vote would enlarge the quorum, which would then depend on the new host too. That
+    /// voter either returns or yields.
+    pub fn may_promote(&self, settings: &Settings) -> bool {
+        let voters = self.voters.len();
+        let enlarges_quorum = majority(voters + 1) > majority(voters);
+        let is_voter_down = self.voters.iter().any(|id| !self.is_alive(*id));
+        (voters as u64) < settings.active_size() && !(enlarges_quorum && is_voter_down)
     }
 
     /// Returns whether one more member may join.
@@ -169,36 +191,22 @@ impl Liveness {
         self.count() < self.count_seats(settings)
     }
 
-    /// Returns how many members the cluster may have. A standby joins beside an overdue voter, which is removed only
-    /// once that standby votes.
+    /// Returns how many members the cluster may have. A standby joins beside a lost member, which is removed only
+    /// once that standby has caught up.
     fn count_seats(&self, settings: &Settings) -> u64 {
-        let overdue = self
-            .voters
-            .iter()
-            .filter(|id| self.is_overdue(**id, settings));
-        settings
-            .active_size()
-            .saturating_add(overdue.count() as u64)
+        let all = self.voters.iter().chain(&self.learners);
+        let lost = all.filter(|id| self.is_lost(**id, settings)).count();
+        settings.active_size().saturating_add(lost as u64)
     }
 
-    /// Returns whether the member has been silent for too long.
-    fn is_overdue(&self, id: MemberId, settings: &Settings) -> bool {
-        id != self.leader && self.silence(id) >= self.silence_allowed(id, settings)
-    }
-
-    /// Returns whether the cluster would be as large without the voter as it was when that voter fell silent.
-    fn is_replaced(&self, id: MemberId) -> bool {
-        let size = self.size_when_heard.get(&id);
-        size.is_some_and(|size| self.voters.len() > *size)
-    }
-
-    /// Returns how long the member may be silent. One that never became a voter has no slot to keep.
-    fn silence_allowed(&self, id: MemberId, settings: &Settings) -> Duration {
-        if self.learners.contains(&id) {
-            settings.remove_delay().min(JOIN_TIMEOUT)
-        } else {
+    /// Returns whether the member has been silent for so long that another host may take its seat.
+    fn is_lost(&self, id: MemberId, settings: &Settings) -> bool {
+        let limit = if self.awaited.contains(&id) {
             settings.remove_delay()
-        }
+        } else {
+            settings.remove_delay().min(LOST_AFTER)
+        };
+        id != self.leader && self.silence(id) >= limit
     }
 
     /// Returns how long the member has been silent while this leader led.
@@ -210,6 +218,21 @@ impl Liveness {
     /// Returns the number of voters and learners.
     pub fn count(&self) -> u64 {
         (self.voters.len() + self.learners.len()) as u64
+    }
+}
+
+/// Returns how many of the `applicants`, the voters and the learners that have caught up, have a seat if `lost` of them are lost.
+///
+/// Nothing records which host has come to replace which, and a new host may boot before the old one goes. So a lost voter
+/// keeps only the seat that makes the number of voters odd, or one of the seats of a full cluster.
+fn count_voting_seats(applicants: u64, lost: u64, settings: &Settings) -> u64 {
+    let round_up_to_odd = |count: u64| count | 1;
+    let size = settings.active_size();
+    let seats = round_up_to_odd(applicants - lost).clamp(ACTIVE_SIZE_MIN, size);
+    if applicants >= size {
+        seats.max(round_up_to_odd(size - 1))
+    } else {
+        seats
     }
 }
 
@@ -252,7 +275,7 @@ mod tests {
         Liveness {
             leader: id(1),
             last_heard: voters.union(&learners).map(|id| (*id, ago(id))).collect(),
-            size_when_heard: voters.iter().map(|id| (*id, voters.len())).collect(),
+            awaited: BTreeSet::new(),
             voters,
             learners,
             led_for: 3_600 * SECOND,
@@ -355,59 +378,92 @@ mod tests {
     }
 
     #[test]
-    fn silent_members_are_removed_if_the_quorum_allows() {
-        let who = |liveness: &Liveness, seconds| {
-            let settings = delay(seconds);
-            liveness.find_silent_member(&settings).map(MemberId::get)
-        };
-        // Member 4 has joined since member 2 fell silent.
-        let mut one_dead = liveness(&[1, 2, 3, 4], &[], &[2]);
-        one_dead.size_when_heard.insert(id(2), 3);
-        assert_eq!(who(&one_dead, 3_600), Some(2));
-        assert_eq!(who(&one_dead, 3_601), None);
-        let mut two_dead = one_dead.clone();
-        two_dead.last_heard.remove(&id(3));
-        assert_eq!(who(&two_dead, 2), None);
-        assert_eq!(who(&liveness(&[1], &[2, 3], &[2, 3]), 2), Some(3));
-        let mut never_heard = one_dead.clone();
-        never_heard.last_heard.remove(&id(2));
-        assert_eq!(who(&never_heard, 3_600), Some(2));
+    fn a_voter_is_lost_after_a_minute_unless_it_is_awaited() {
+        let who = |liveness: &Liveness, seconds| liveness.find_silent_member(&delay(seconds), 0);
+        let mut cluster = liveness(&[1, 2, 3, 4], &[], &[]);
+        cluster.last_heard.insert(id(2), 59 * SECOND);
+        assert_eq!(who(&cluster, 1_800), None);
+        assert_eq!(who(&cluster, 59), Some(id(2)));
+
+        cluster.last_heard.insert(id(2), 60 * SECOND);
+        assert_eq!(who(&cluster, 1_800), Some(id(2)));
+
+        cluster.awaited.insert(id(2));
+        cluster.last_heard.insert(id(2), 1_799 * SECOND);
+        assert_eq!(who(&cluster, 1_800), None);
+        cluster.last_heard.insert(id(2), 1_800 * SECOND);
+        assert_eq!(who(&cluster, 1_800), Some(id(2)));
+
         // Silence before this leader's term does not count.
-        let mut young = one_dead;
-        young.led_for = 10 * SECOND;
-        assert_eq!(who(&young, 11), None);
-        assert_eq!(who(&young, 10), Some(2));
+        cluster.awaited.clear();
+        cluster.last_heard.remove(&id(2));
+        cluster.led_for = 59 * SECOND;
+        assert_eq!(who(&cluster, 1_800), None);
+        cluster.led_for = 60 * SECOND;
+        assert_eq!(who(&cluster, 1_800), Some(id(2)));
     }
 
     #[test]
-    fn a_silent_voter_keeps_its_seat_until_another_member_votes() {
-        let full = delay(2).with_active_size(3);
-        let find_removal = |liveness: &Liveness| {
-            let silent = liveness.find_silent_member(&full);
-            silent.or(liveness.find_surplus_member(&full))
-        };
+    fn a_lost_voter_yields_only_if_others_fill_the_seats() {
+        for (size, voters, lost, caught_up, yields) in [
+            (9, 3, 1, 0, false),
+            (9, 3, 1, 1, true),
+            (3, 3, 1, 0, false),
+            (3, 3, 1, 1, true),
+            // The new host has come first.
+            (9, 4, 1, 0, true),
+            (4, 4, 1, 0, true),
+            (9, 6, 1, 0, true),
+            (9, 5, 1, 0, false),
+            (9, 5, 1, 1, true),
+            // Two new hosts have come first, unless `activeSize` says that there are five seats.
+            (9, 5, 2, 0, true),
+            (5, 5, 2, 0, false),
+            (5, 5, 2, 1, true),
+            (5, 4, 1, 1, false),
+            // There is no quorum.
+            (9, 4, 2, 1, false),
+        ] {
+            let voters = Vec::from_iter(1..=voters);
+            let cluster = liveness(&voters, &[], &voters[1..=lost]);
+            let settings = Settings::default().with_active_size(size);
+            let found = cluster.find_silent_member(&settings, caught_up);
+            let case = format!("{lost} of {voters:?} lost, {caught_up} ready, size {size}");
+            assert_eq!(found.is_some(), yields, "{case}");
+        }
+    }
+
+    #[test]
+    fn a_standby_joins_beside_a_lost_voter_and_votes_after_it() {
+        let full = Settings::default().with_active_size(3);
         let mut cluster = liveness(&[1, 2, 3], &[], &[2]);
-        assert_eq!(find_removal(&cluster), None);
         assert!(cluster.has_free_seat(&full));
 
         cluster.learners.insert(id(4));
         cluster.last_heard.insert(id(4), Duration::ZERO);
-        assert_eq!(find_removal(&cluster), None);
-        assert!(!cluster.has_free_seat(&full));
+        assert_eq!(cluster.find_silent_member(&full, 0), None);
+        assert_eq!(cluster.find_surplus_member(&full), None);
+        assert!(!cluster.has_free_seat(&full) && !cluster.may_promote(&full));
+        assert!(!cluster.may_promote(&Settings::default()));
 
         let mut returned = cluster.clone();
         returned.last_heard.insert(id(2), Duration::ZERO);
-        assert_eq!(find_removal(&returned), Some(id(4)));
+        assert_eq!(returned.find_surplus_member(&full), Some(id(4)));
+        assert!(!returned.may_promote(&full) && returned.may_promote(&Settings::default()));
 
-        cluster.learners.clear();
-        cluster.voters.insert(id(4));
-        assert_eq!(find_removal(&cluster), Some(id(2)));
+        let mut lost_too = cluster.clone();
+        lost_too.last_heard.insert(id(4), 60 * SECOND);
+        assert!(lost_too.has_free_seat(&full));
+
+        assert_eq!(cluster.find_silent_member(&full, 1), Some(id(2)));
+        cluster.voters.remove(&id(2));
+        assert!(cluster.may_promote(&full));
     }
 
     #[test]
     fn a_learner_that_never_answers_loses_its_seat_early() {
         let who = |liveness: &Liveness| {
-            let silent = liveness.find_silent_member(&delay(3_600));
+            let silent = liveness.find_silent_member(&delay(3_600), 0);
             silent.map(MemberId::get)
         };
         let mut joining = liveness(&[1, 2], &[3], &[]);

@@ -12,7 +12,7 @@ use tracing::{debug, info, warn};
 use oxetcd_base::access::Author;
 use oxetcd_base::cluster::quorum::{is_removal_confirmed, majority};
 use oxetcd_base::cluster::reconfiguration::{ChangeError, MemberChange};
-use oxetcd_base::cluster::{Liveness, Member, MemberId, Refusal, Settings};
+use oxetcd_base::cluster::{ClusterVersion, Liveness, Member, MemberId, Refusal, Settings};
 use oxetcd_store::{Store, codec};
 
 use super::Core;
@@ -30,6 +30,9 @@ const SUCCESSION_TIMEOUTS: u32 = 10;
 /// The number of election timeouts without a leader after which this member believes a report that
 /// another process uses its ID. The member then stops (see `Core::is_copy`).
 const COPY_TIMEOUTS: u32 = 5;
+
+/// The key that the package's `guard-upgrade` holds while it upgrades a member.
+const UPGRADE_TURN: &str = "/_etcd/upgrade";
 
 /// The timestamps that this member uses to decide whether the other members are alive.
 pub(super) struct PeerActivity {
@@ -52,10 +55,6 @@ pub(super) struct PeerActivity {
     /// The time at which this leader first saw each learner. It stands in for the time of last
     /// contact until the learner sends its first message.
     learners_since: BTreeMap<MemberId, Duration>,
-    /// The number of members at this leader's last tick, without the learners that only an operator may promote.
-    size: usize,
-    /// The value of `size` when each of those members was last heard. It shows whether another has joined since.
-    size_when_heard: BTreeMap<MemberId, usize>,
     /// The members that the leader has not heard from recently.
     silent: BTreeSet<MemberId>,
     /// The time at which this leader, which is about to be removed from the cluster, first tried to
@@ -72,8 +71,6 @@ impl PeerActivity {
             last_removal_check: now,
             announced_urls: BTreeMap::new(),
             learners_since: BTreeMap::new(),
-            size: 0,
-            size_when_heard: BTreeMap::new(),
             silent: BTreeSet::new(),
             transfers_since: None,
         }
@@ -81,26 +78,6 @@ impl PeerActivity {
 
     pub(super) fn record_message(&mut self, from: MemberId, now: Duration) {
         self.last_heard.insert(from, now);
-        if let Some(size) = self.size_when_heard.get_mut(&from) {
-            *size = self.size;
-        }
-    }
-
-    /// Records the present members, for [`Liveness::size_when_heard`].
-    fn record_size(&mut self, members: &[MemberId]) {
-        let sizes = &mut self.size_when_heard;
-        let left = sizes.extract_if(.., |id, _| !members.contains(id));
-        let sizes_of_left: Vec<usize> = left.map(|(_, size)| size).collect();
-
-        // A member that fell silent later has counted both the one that has left and its replacement.
-        for size in sizes.values_mut() {
-            *size -= sizes_of_left.iter().filter(|left| **left < *size).count();
-        }
-
-        self.size = members.len();
-        for id in members {
-            sizes.entry(*id).or_insert(self.size);
-        }
     }
 
     /// Returns the time of the last message from member `id`. Returns `None` if there was no
@@ -130,7 +107,6 @@ impl PeerActivity {
     pub(super) fn become_leader(&mut self, now: Duration) {
         self.leads_since = now;
         self.last_removal_check = now;
-        self.size_when_heard.clear();
         self.silent.clear();
         self.transfers_since = None;
     }
@@ -158,7 +134,6 @@ impl Core {
         }
 
         self.record_learners(now);
-        self.record_size();
         self.log_silent_members(now);
         self.watch_full_quorum(now);
         self.promote_learners(now);
@@ -173,15 +148,6 @@ impl Core {
         let learners = self.applier.configuration().learners.iter();
         let learners: Vec<_> = learners.filter_map(|id| MemberId::new(*id)).collect();
         self.peer_activity.record_learners(&learners, now);
-    }
-
-    fn record_size(&mut self) {
-        let configuration = self.applier.configuration();
-        let ids = configuration.voters.iter().chain(&configuration.learners);
-        let mut members: Vec<_> = ids.filter_map(|id| MemberId::new(*id)).collect();
-        self.applier
-            .with_store(|store| members.retain(|id| !store.stays_learner(*id)));
-        self.peer_activity.record_size(&members);
     }
 
     /// Logs each member that has stopped responding to this leader, or has resumed.
@@ -279,14 +245,17 @@ impl Core {
         self.applier
             .with_store(|store| liveness.learners.retain(|id| !store.stays_learner(*id)));
 
-        let silent = liveness.find_silent_member(&settings);
+        let is_ready = |id: &&MemberId| liveness.is_alive(**id) && self.has_caught_up(**id);
+        let caught_up = liveness.learners.iter().filter(is_ready).count();
+
+        let silent = liveness.find_silent_member(&settings, caught_up);
         let (id, reason) = match (silent, liveness.find_surplus_member(&settings)) {
             (Some(id), _) if liveness.learners.contains(&id) => {
                 let reason =
                     "join not completed within 5 minutes, or removeDelay if that is shorter";
                 (id, reason)
             }
-            (Some(id), _) => (id, "silent for longer than removeDelay, and replaced"),
+            (Some(id), _) => (id, "lost, and other hosts fill the seats"),
             (None, Some(id)) => (id, "more members than activeSize"),
             (None, None) => return,
         };
@@ -530,7 +499,7 @@ impl Core {
                 .chain(&learners)
                 .filter_map(since_contact)
                 .collect(),
-            size_when_heard: self.peer_activity.size_when_heard.clone(),
+            awaited: self.applier.with_store(list_awaited),
             voters,
             learners,
             led_for: now.saturating_sub(self.peer_activity.leads_since),
@@ -540,30 +509,19 @@ impl Core {
     }
 }
 
+/// Lists the members whose absence is planned: those that reboot under the lock, and all of them while a package is
+/// upgraded or the data is migrated.
+fn list_awaited(store: &Store) -> BTreeSet<MemberId> {
+    let is_upgrading =
+        store.peek(UPGRADE_TURN).is_some() || store.version() < ClusterVersion::OLDEST_SERVED;
+    let awaited = (store.members())
+        .filter(|member| is_upgrading || store.records().is_rebooting(&member.name));
+    awaited.map(|member| member.id).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn each_new_member_replaces_one_silent_voter() {
-        let id = |number| MemberId::new(number).expect("not zero");
-        let mut activity = PeerActivity::new(Duration::ZERO);
-        let mut tick = |members: &[u64], silent: &[u64]| {
-            activity.record_size(&Vec::from_iter(members.iter().copied().map(id)));
-            for member in members.iter().filter(|member| !silent.contains(member)) {
-                activity.record_message(id(*member), Duration::ZERO);
-            }
-            let sizes = silent
-                .iter()
-                .map(|member| activity.size_when_heard[&id(*member)]);
-            Vec::from_iter(sizes)
-        };
-
-        tick(&[1, 2, 3, 4, 5], &[]);
-        assert_eq!(tick(&[1, 2, 3, 4, 5, 6], &[4]), [5]);
-        assert_eq!(tick(&[1, 2, 3, 4, 5, 6, 7], &[4, 5]), [5, 6]);
-        assert_eq!(tick(&[1, 2, 3, 5, 6, 7], &[5]), [5]);
-    }
 
     #[test]
     fn a_learner_that_was_not_heard_from_yet_counts_from_its_admission() {

@@ -40,7 +40,7 @@ fn scene() -> (Store, Configuration, Liveness) {
         ..Configuration::default()
     };
     let liveness = Liveness {
-        size_when_heard: [].into(),
+        awaited: [].into(),
         leader: id(1),
         voters: [id(1), id(2), id(3)].into(),
         learners: [].into(),

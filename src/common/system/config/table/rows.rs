@@ -134,8 +134,8 @@ ETCD_OPTIONS = [
     ClusterActiveSize = value(&["cluster-active-size"], &["ETCD_CLUSTER_ACTIVE_SIZE"], "COUNT", Some("9"), Cluster,
         "Maximum number of members; further hosts become standbys. Applies when a cluster is founded."),
     ClusterRemoveDelay = value(&["cluster-remove-delay"], &["ETCD_CLUSTER_REMOVE_DELAY"], "SECONDS", Some("1800"), Cluster,
-        "Time after which a standby or a new member replaces an unreachable one, in seconds or with a unit. \
-         Applies when a cluster is founded."),
+        "Time for which a member keeps its seat while it reboots under the lock, in seconds or with a unit. \
+         Any other silent member yields to a new host after at most 60 s. Applies when a cluster is founded."),
     ClusterSyncInterval = value(&["cluster-sync-interval"], &["ETCD_CLUSTER_SYNC_INTERVAL"], "SECONDS", Some("5"), Cluster,
         "Time between two attempts of a standby to join, in seconds or with a unit. Applies when a cluster is founded."),
     Snapshot = switch(&["snapshot"], &["ETCD_SNAPSHOT"], Some("true"), Store,

@@ -9,16 +9,29 @@ use super::finding::{Finding, finding};
 /// The name of the check.
 pub const CHECK: &str = "hosts";
 
-/// Lists the problems of a host, except those that the checks of the members name.
-pub fn list_own_problems<'h>(host: &'h Host, answers: &[MemberAnswer]) -> Vec<&'h Problem> {
+/// Lists the problems of a host, except those that the checks of the members name or explain.
+pub fn list_own_problems<'h>(
+    host: &'h Host,
+    answers: &[MemberAnswer],
+    lacks_quorum: bool,
+) -> Vec<&'h Problem> {
     let is_down = answers
         .iter()
         .any(|member| member.name == host.name && member.answer.is_err());
     let is_named = |problem: &Problem| {
         problem.check == Check::Certificate && host.role.is_member()
             || problem.check == Check::Silent && is_down
+            || lacks_quorum && needs_quorum(problem.check)
     };
     Vec::from_iter(host.problems.iter().filter(|problem| !is_named(problem)))
+}
+
+/// Returns whether a lost quorum makes this check fail on every host.
+fn needs_quorum(check: Check) -> bool {
+    matches!(
+        check,
+        Check::Silent | Check::Hook | Check::Service | Check::Lock | Check::Rollout
+    )
 }
 
 /// Returns a problem of a host with its remedy.

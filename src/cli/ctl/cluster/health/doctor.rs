@@ -100,11 +100,12 @@ pub(super) async fn examine(
         RolloutSurvey::default()
     };
     let answers = survey.to_answers();
+    let is_quorum_lost = lacks_quorum(&diagnose(&answers, Vec::new(), has_quorum));
     let (exposed, mut managed, halts, mut hosts) = tokio::join!(
         exposure::diagnose(session, survey),
         cas::diagnose(session, &answers),
         rollouts.diagnose(session, details),
-        fleet::diagnose(session, &answers, &rollouts, details)
+        fleet::diagnose(session, &answers, &rollouts, details, is_quorum_lost)
     );
     let local = host::diagnose(hooks, &rollouts, &hosts, details).await;
 
@@ -121,7 +122,7 @@ pub(super) async fn examine(
     let of_members = diagnose(&answers, own, has_quorum);
 
     // Without a quorum, the rollouts cannot be read, and the reports to other members are missing.
-    if lacks_quorum(&of_members) {
+    if is_quorum_lost {
         hosts.retain(|finding| finding.level != Level::Ok);
     }
 

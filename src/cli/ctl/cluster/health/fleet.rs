@@ -24,6 +24,7 @@ pub(super) async fn diagnose(
     answers: &[MemberAnswer],
     rollouts: &RolloutSurvey,
     details: HaltDetails,
+    lacks_quorum: bool,
 ) -> Vec<Finding> {
     let mut reports = answers.iter().filter_map(|one| one.answer.as_ref().ok());
     let has_reports = reports.any(|one| one.metrics.all("oxetcd_hosts").next().is_some());
@@ -61,7 +62,7 @@ pub(super) async fn diagnose(
 
     let mut findings = Vec::new();
     for host in &hosts {
-        let problems = list_own_problems(host, answers);
+        let problems = list_own_problems(host, answers, lacks_quorum);
         findings.extend(problems.into_iter().map(|problem| {
             let mut found = to_finding(host, problem);
             if problem.check == Check::Silent && !host.role.is_member() && !unreached.is_empty() {

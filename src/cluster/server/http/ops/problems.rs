@@ -35,7 +35,8 @@ pub(crate) async fn list(api: &ApiState, caller: &Principal) -> Reply {
         !rules.enabled || rules.allows(caller, Need::ChangeCluster, "")
     };
     if may_read_reports {
-        findings.extend(diagnose_hosts(api, caller, &answers).await);
+        let lacks_quorum = members::lacks_quorum(&findings);
+        findings.extend(diagnose_hosts(api, caller, &answers, lacks_quorum).await);
     }
 
     findings.retain(|found| found.level == Level::Problem);
@@ -79,6 +80,7 @@ async fn diagnose_hosts(
     api: &ApiState,
     caller: &Principal,
     answers: &[MemberAnswer],
+    lacks_quorum: bool,
 ) -> Vec<Finding> {
     let reports = &api.administration.reports;
     let mut view = reports.gather_view().await;
@@ -95,7 +97,7 @@ async fn diagnose_hosts(
         .iter()
         .filter(|host| host.state != Presence::Revoked)
     {
-        for problem in hosts::list_own_problems(host, answers) {
+        for problem in hosts::list_own_problems(host, answers, lacks_quorum) {
             findings.push(hosts::to_finding(host, problem));
         }
     }

@@ -110,7 +110,7 @@ def test_a_failed_instance_is_remembered_across_a_restart_of_all_members(members
     assert take_step(healthy, "ask")["blocker"]["kind"] == "last-instance"
 
     healthy.ctl("member", "remove", failed.label)
-    assert failed.label not in list_instances(healthy)
+    wait_for(lambda: failed.label not in list_instances(healthy), "the removed member is forgotten")
     assert take_step(healthy, "ask")["verdict"] == "accepted"
 
 

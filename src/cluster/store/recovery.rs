@@ -7,7 +7,7 @@
 use super::mvcc::Revision;
 use super::{ClusterTime, Error, History, Path, Store, WallTime};
 use crate::migrate::Rule;
-use crate::tree::reserved::RECOVERED;
+use crate::tree::reserved::{DROPPED_MEMBERS, RECOVERED};
 
 /// The amount by which a recovery advances the index or revision if it cannot derive the new value
 /// from the wall clock.
@@ -15,6 +15,9 @@ use crate::tree::reserved::RECOVERED;
 /// Clients may have seen the indexes of lost writes, so the jump must be large enough to avoid
 /// reusing them. This value covers a month of writes at 400 per second.
 const SKIPPED: u64 = 1_000_000_000;
+
+/// The rate of changes that a surviving member is assumed to have missed since its last entry, for each second.
+const MISSED_CHANGES_PER_SECOND: u64 = 1000;
 
 /// The earliest plausible wall-clock time, in microseconds since 1970 (September 2001). A recovery
 /// normally uses the current time as the new store index, but ignores a clock that shows an earlier
@@ -93,6 +96,21 @@ impl Store {
         self.write(&to_recovered_path(), reading.into()).map(drop)
     }
 
+    /// Records that a restore or recovery has dropped the member `name`, so that the leader forgets it as a host.
+    ///
+    /// # Errors
+    ///
+    /// A client of an earlier release has created a key in the place of that record's directory.
+    pub fn mark_dropped_member(&mut self, name: &str) -> Result<(), Error> {
+        if !self.records.has_host(name) {
+            return Ok(());
+        }
+
+        let path = Path::parse(DROPPED_MEMBERS).and_then(|directory| directory.child(name));
+        let path = path.map_err(|error| self.bad_name(error))?;
+        self.write(&path, bytes::Bytes::new()).map(drop)
+    }
+
     /// Returns the cluster time at which the cluster started after its last restore or recovery.
     pub fn find_recovery_time(&self) -> Option<ClusterTime> {
         let node = self.tree.get(&to_recovered_path())?;
@@ -133,7 +151,22 @@ impl Store {
         by_clock
     }
 
-    /// Returns the audit record ID after which a recovery at the time `now` continues.
+    /// Returns the audit record ID after which a surviving member continues at the time `now`.
+    ///
+    /// Operators type these IDs, so this skips only what the member may have missed, and up to a round number.
+    pub(super) fn skip_missed_ids(&self, last: u64, now: WallTime) -> u64 {
+        let Some(absence) = now.as_nanos().checked_sub(self.read_wall_clock()) else {
+            return self.skip_ids(last, now);
+        };
+
+        let seconds = absence / 1_000_000_000 + 1;
+        (last
+            .div_ceil(MISSED_CHANGES_PER_SECOND)
+            .saturating_add(seconds))
+        .saturating_mul(MISSED_CHANGES_PER_SECOND)
+    }
+
+    /// Returns the audit record ID after which a restore at the time `now` continues.
     pub(super) fn skip_ids(&self, last: u64, now: WallTime) -> u64 {
         let skipped = self.skip_by_clock(last, now);
         if skipped != last.saturating_add(SKIPPED) {
@@ -250,6 +283,16 @@ mod tests {
     #[test]
     fn data_at_the_time_in_microseconds_follows_that_clock() {
         assert_eq!(choose_revision(NOW / 1000 - 5, NOW, NOW), NOW / 1000);
+    }
+
+    #[test]
+    fn a_survivor_skips_few_ids_unless_its_clock_is_behind() {
+        let mut store = Store::new(Default::default()).at_latest_version();
+        store.wall_clock_zero = WallTime::from_nanos(NOW);
+        let skip = |now| store.skip_missed_ids(55, WallTime::from_nanos(now));
+        assert_eq!(skip(NOW), 2_000);
+        assert_eq!(skip(NOW + 300 * SECOND), 302_000);
+        assert!(skip(NOW - SECOND) > SKIPPED);
     }
 
     #[test]

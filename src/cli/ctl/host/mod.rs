@@ -5,24 +5,21 @@
 pub(super) mod announce;
 pub(super) mod drain;
 mod fleet;
+mod forget;
 pub(super) mod lock;
 pub(super) mod reboot;
 
 use clap::{ArgMatches, Command};
 use hyper::Method;
 use serde_json::json;
-use tokio::time::timeout;
 
 use oxetcd_base::access::hosts::check_name;
-use oxetcd_fleet::report::view::Presence;
-use oxetcd_lifecycle::membership::enrolment::{HostList, Issued, TokenState};
-use oxetcd_system::host::stderr;
+use oxetcd_lifecycle::membership::enrolment::Issued;
 
 use crate::cluster::security::host_api::{list, send};
 use crate::cluster::security::{auth, host_add, host_print};
 use crate::frame::args;
 use crate::frame::session::{self, Session, print_done};
-use crate::wait::explain::RESPONSE_TIMEOUT;
 use crate::{Exit, GlobalOptions};
 
 /// Returns the command line.
@@ -67,10 +64,10 @@ pub(crate) fn command() -> Command {
                 )
                 .arg(name()),
             Command::new("forget")
-                .about("Remove a host that is gone: its report, its records, its reboot lock and its enrolment.")
-                .after_help("Example: etcdctl host forget w1\nA host that still runs is listed again; with -tls managed it needs a valid token. A revoked key stays refused.")
+                .about("Remove hosts that are gone: their reports, records, reboot locks, enrolments and seats as members.")
+                .after_help("Example: etcdctl host forget w1 w2\nA host that still runs is listed again; with -tls managed it needs a valid token. A revoked key stays refused.")
                 .arg(args::switch("force", "Forget a revoked host although its token is valid."))
-                .arg(name()),
+                .arg(auth::name("NAME", "Names of the hosts.").num_args(1..)),
             fleet::report_command(),
         ])
         .subcommands(drain::commands())
@@ -90,7 +87,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         "add" => host_add::add(session, name, matches).await,
         "ca" => print_ca(session).await,
         "revoke" => revoke(session, name).await,
-        "forget" => forget(session, name, matches.get_flag("force")).await,
+        "forget" => forget::run(session, matches).await,
         "show" => show(session, name).await,
         _ if matches.get_flag("enrolled") => print_list(session).await,
         _ => fleet::list(session).await,
@@ -121,51 +118,6 @@ async fn show(session: &Session, name: &str) -> Result<(), Exit> {
     session
         .output
         .print_result(&host_print::format_client(client), &json!(client))
-}
-
-async fn forget(session: &Session, name: &str, is_forced: bool) -> Result<(), Exit> {
-    let query = if is_forced { "?force=true" } else { "" };
-    let path = format!("hosts/{}{query}", fleet::encode_name(name)?);
-
-    // Ask first, because the answers are among what is forgotten.
-    let warning = timeout(RESPONSE_TIMEOUT, describe_if_running(session, name)).await;
-    send(session, Method::DELETE, &path, None).await?;
-    if let Ok(Some(warning)) = warning {
-        stderr::line(format_args!("warning: {warning}"));
-    }
-    print_done(session, &format!("Host {name} forgotten"))
-}
-
-/// Describes what becomes of a host that is forgotten although it reports.
-async fn describe_if_running(session: &Session, name: &str) -> Option<String> {
-    let view = session.client.read_fleet().await.ok()?;
-    let host = view.host(name)?;
-    if host.state != Presence::Reporting {
-        return None;
-    }
-
-    let enrolled = list(session).await.ok();
-    let outcome = if enrolled.is_some_and(|enrolled| lacks_valid_token(&enrolled, name)) {
-        "it is cut off until you give it a new join token, because its own is no longer valid"
-    } else {
-        "it is listed again, without its turns and its reboot lock; to remove it for good, stop its etcd first"
-    };
-    Some(format!(
-        "{name} has just reported; if it still runs, {outcome}"
-    ))
-}
-
-/// Returns whether `name` is a worker whose tokens are all known to be invalid.
-fn lacks_valid_token(list: &HostList, name: &str) -> bool {
-    let Some(host) = list.get(name).filter(|host| host.token.is_some()) else {
-        return false;
-    };
-
-    let is_invalid = |id: &String| {
-        let token = list.tokens.iter().find(|token| token.id == *id);
-        token.is_some_and(|token| !matches!(token.state, TokenState::Valid | TokenState::Unknown))
-    };
-    host.token.iter().chain(&host.later_tokens).all(is_invalid)
 }
 
 async fn revoke(session: &Session, name: &str) -> Result<(), Exit> {

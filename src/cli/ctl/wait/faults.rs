@@ -67,8 +67,12 @@ pub(crate) fn list_unhealthy_instances(overview: &Overview) -> Vec<UnhealthyInst
 
         let may_be_retired = has_health(Health::Failed) || has_health(Health::Silent);
         if may_be_retired && !is_changing_or_faulty(overview, host) {
-            let release = format_command("rollout release", &[host], &[]);
-            text += &format!("; if it was retired, make the cluster forget it: {release}");
+            let command = if has_health(Health::Failed) {
+                format_command("rollout release", &[host], &[])
+            } else {
+                format_host_command("forget", host)
+            };
+            text += &format!("; if it was retired, make the cluster forget it: {command}");
         }
 
         unhealthy.push(UnhealthyInstance {

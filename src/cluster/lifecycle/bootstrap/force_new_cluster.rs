@@ -70,7 +70,7 @@ pub(super) fn force_new_cluster(
     let (cluster, id) = (draw_cluster()?, draw_member()?);
     let member = spec.clone().into_member(id, key);
     let others = replace_members(&mut store, &member)?;
-    store.record_recovery("force-new-cluster", &member.name, wall_clock());
+    store.record_recovery(&member.name, wall_clock());
     let snapshot = snapshot_after(&recovered, id);
     write_snapshot(&directory.disk(), &snapshot, image::encode(&store))?;
     directory.restart_as_new_cluster(cluster, id)?;
@@ -268,7 +268,7 @@ fn found_with_store(
     directory.set_cluster(cluster)?;
     let member = identify(&directory, spec.clone())?;
     replace_members(&mut store, &member)?;
-    store.record_recovery("restore", &member.name, wall_clock());
+    store.record_restore(&member.name, wall_clock());
     if let Some(joint) = joint {
         store.mark_as_etcd3(joint.draw_permits(&member.name)?);
     }
@@ -354,6 +354,11 @@ fn replace_members(store: &mut Store, member: &Member) -> Result<Vec<String>, Fa
     let others = old.into_iter().map(|member| member.name);
     let mut others: Vec<String> = others.filter(|name| *name != member.name).collect();
     others.sort();
+    for name in &others {
+        if let Err(error) = store.mark_dropped_member(name) {
+            warn!(name, %error, "dropped member not forgotten; run etcdctl host forget");
+        }
+    }
     Ok(others)
 }
 

@@ -141,7 +141,7 @@ fn unreachable(answered: &[MemberAnswer], has_quorum: bool, is_quorum_lost: bool
         } else if is_quorum_lost {
             "start etcd on these hosts; if they are lost for good, run on the survivor with the highest Raft index: etcdctl recover"
         } else {
-            "start its etcd, or remove it for good: etcdctl member remove NAME"
+            "start its etcd, or a host that replaces it; if it is gone and none will come: etcdctl host forget NAME"
         };
         finding(Level::Problem, "members", silent.join("; "), advice)
     }

@@ -37,15 +37,10 @@ fn check(view: &FleetView, holder: &RebootHolder) -> Option<Finding> {
         .as_ref()
         .unwrap_or(&holder.machine_id)
         .escape_debug();
-    let (group, command) = match &holder.group {
-        Some(group) => (
-            format!(" of the group {}", group.escape_debug()),
-            "host forget",
-        ),
-        None => (String::new(), "reboot --release"),
-    };
+    let group = (holder.group.as_ref())
+        .map_or_default(|group| format!(" of the group {}", group.escape_debug()));
     let text = format!("{name} holds the reboot lock{group}, and {state}");
     let advice =
-        format!("other reboots wait for it; if it does not come back: etcdctl {command} {name}");
+        format!("other reboots wait for it; if it does not come back: etcdctl host forget {name}");
     Some(finding(level, "reboot lock", text, advice))
 }

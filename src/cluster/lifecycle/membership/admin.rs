@@ -168,7 +168,6 @@ impl Administration {
     }
 
     async fn remove_member(&self, id: MemberId, is_forwarded: bool) -> Result<(), Refusal> {
-        let removed = self.find_member(id);
         let attempt = || async {
             // An earlier attempt may have removed it without a response.
             let Some(member) = self.find_member(id) else {
@@ -189,10 +188,6 @@ impl Administration {
         };
         self.retry(is_forwarded, attempt).await?;
         self.wait_until_applied().await;
-
-        if !is_forwarded && let Some(member) = removed {
-            Box::pin(self.release_removed_host(member.name)).await;
-        }
         Ok(())
     }
 

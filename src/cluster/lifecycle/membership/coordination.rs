@@ -9,11 +9,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::{sleep, timeout};
-use tracing::warn;
 
 use oxetcd_base::cluster::{Member, Refusal};
 use oxetcd_fleet::report::to_json;
-use oxetcd_fleet::rollout::{Change, FleetRequest};
+use oxetcd_fleet::rollout::FleetRequest;
 
 use super::Administration;
 use super::admin::Leader;
@@ -58,31 +57,6 @@ impl Administration {
             }
         };
         self.retry(false, attempt).await
-    }
-
-    /// Forgets the instances of a silent host that an operator has removed from the cluster. A host that still reports
-    /// keeps serving as a standby, and a turn or a drain ends only by its own command.
-    pub(super) async fn release_removed_host(&self, host: String) {
-        let records = self.handle.applied().store.records().clone();
-        let own = records.own(&host);
-        let is_silent = records.state().is_silent(&host);
-        if !is_silent || !own.turns.is_empty() || !own.drains.is_empty() {
-            return;
-        }
-
-        let release = Change::ReleaseHost {
-            host: host.clone(),
-            seen: own.revision,
-        };
-        let reply = self
-            .ask_coordinator(&FleetRequest::Change(Box::new(release)))
-            .await;
-        if !matches!(reply, Ok(FleetReply::Decided { .. })) {
-            warn!(
-                host,
-                "instances of a removed member not forgotten; run etcdctl host forget"
-            );
-        }
     }
 
     /// Responds to a request that another member has authorized and forwarded.

@@ -214,6 +214,7 @@ impl Member {
         );
         let serving = run_service_tasks(
             service.clone(),
+            reports.clone(),
             managed.clone(),
             config.etcd3.auto_compaction,
         );
@@ -464,6 +465,7 @@ async fn migrate_data(
 /// Runs the background tasks of the service, which rely on migrated data.
 async fn run_service_tasks(
     service: Arc<Service>,
+    reports: Arc<Reports>,
     managed: Option<ManagedTls>,
     auto_compaction: Option<AutoCompaction>,
 ) {
@@ -472,6 +474,7 @@ async fn run_service_tasks(
     tasks.spawn(service.clone().follow_dropped_secrets());
     tasks.spawn(service.clone().record_secrets());
     tasks.spawn(service.clone().keep_evicting());
+    tasks.spawn(service.clone().keep_forgetting(reports));
     tasks.spawn(service.clone().run_coordinator());
     tasks.spawn(service.clone().serve_turn_watches());
     tasks.spawn(service.clone().relay_check_ins());

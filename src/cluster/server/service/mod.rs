@@ -6,8 +6,10 @@
 //! - `users`: users, roles and passwords, and the other operations of an administrator.
 //! - `enrolment`: the hosts and clients of a cluster with managed TLS, and their certificates.
 //! - `rollouts`: the requests and decisions of rollouts, drains and reboots.
+//! - `departures`: forgetting removed members, and ephemeral workers that are gone.
 //! - `views`: read-only views of hooks, services and sites.
 
+mod departures;
 pub(super) mod enrolment;
 pub(super) mod keys;
 pub(super) mod rollouts;

@@ -142,7 +142,7 @@ impl Store {
         path.map_err(|error| self.bad_name(error))
     }
 
-    fn bad_name(&self, error: PathError) -> Error {
+    pub(crate) fn bad_name(&self, error: PathError) -> Error {
         Error {
             code: Code::InvalidForm,
             cause: error.to_string(),

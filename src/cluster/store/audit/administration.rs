@@ -194,13 +194,28 @@ impl Store {
         self.record_action(AdminAction::new("role change", &subject), Some(author), id);
     }
 
-    /// Records in the audit log that `member` has started a new cluster from recovered data.
-    pub fn record_recovery(&mut self, action: &'static str, member: &str, now: WallTime) {
-        self.doubt_all_assignments();
+    /// Records in the audit log that `member` has started a new cluster from a backup, or from what is left of damaged data.
+    pub fn record_restore(&mut self, member: &str, now: WallTime) {
+        let skipped = self.skip_ids(self.audit.last_id, now);
+        self.record_new_cluster("restore", member, now, skipped);
+    }
 
-        // Make the record IDs jump ahead, so that no ID of the old cluster is reused.
-        let last = self.audit.last_id;
-        self.audit.last_id = self.skip_ids(last, now);
+    /// Records in the audit log that `member` has survived its cluster, and has started a new one.
+    pub fn record_recovery(&mut self, member: &str, now: WallTime) {
+        let skipped = self.skip_missed_ids(self.audit.last_id, now);
+        self.record_new_cluster("force-new-cluster", member, now, skipped);
+    }
+
+    /// Records the start of a new cluster. Its record IDs follow `skipped`, so that no ID of the old cluster is reused.
+    fn record_new_cluster(
+        &mut self,
+        action: &'static str,
+        member: &str,
+        now: WallTime,
+        skipped: u64,
+    ) {
+        self.doubt_all_assignments();
+        let last = std::mem::replace(&mut self.audit.last_id, skipped);
 
         let author = Author {
             by: format!("member {member}"),
@@ -284,6 +299,12 @@ impl Store {
                 }
             }
             HostChange::Revoke(name) => AdminAction::new("host revoke", name),
+            HostChange::Forget(name)
+                if self.follows(Rule::DeparturesAreRoutine)
+                    && self.hosts.get(name).is_some_and(|host| host.is_ephemeral()) =>
+            {
+                AdminAction::new("host forget", name).into_routine()
+            }
             HostChange::Forget(name) => AdminAction::new("host forget", name),
             HostChange::RevokeToken(id) => AdminAction::new("token revoke", &id.to_string()),
             HostChange::RecordToken(key, id, _) => {

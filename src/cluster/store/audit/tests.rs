@@ -431,7 +431,7 @@ fn restores_with_an_old_clock_repeat_no_id() {
             let mut site = Site::at(version, Api::V2);
             let now = WallTime::from_nanos(seconds * 1_000_000_000);
             site.store.skip_to(now);
-            site.store.record_recovery("restore", "n1", now);
+            site.store.record_restore("n1", now);
             site.store.upgrade(ClusterVersion::V7);
             site.apply(&[("/s/a", "1")])
                 .expect("applied")

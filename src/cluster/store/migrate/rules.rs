@@ -50,6 +50,8 @@ pub(crate) enum Rule {
     ClientsLeaveNoProofs,
     /// An untrack erases any recorded value, and keeps the marks of secrets.
     UntrackOnlyErases,
+    /// Forgetting an ephemeral worker is routine, so its record displaces none of an operator's actions.
+    DeparturesAreRoutine,
 }
 
 impl Rule {
@@ -72,7 +74,8 @@ impl Rule {
             | Self::WritesAreRecordedWhole
             | Self::UndoNamesOmissions
             | Self::ClientsLeaveNoProofs
-            | Self::UntrackOnlyErases => ClusterVersion::V11,
+            | Self::UntrackOnlyErases
+            | Self::DeparturesAreRoutine => ClusterVersion::V11,
         }
     }
 }

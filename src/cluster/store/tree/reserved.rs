@@ -19,6 +19,15 @@ pub const WITHDRAWN: &str = "/_etcd/withdrawn";
 /// The key that holds the reading of the cluster's clock at the last restore or recovery, in nanoseconds.
 pub(crate) const RECOVERED: &str = "/_etcd/recovered";
 
+/// The directory with a key for each member that a restore or recovery has dropped, until the leader has forgotten that host.
+pub const DROPPED_MEMBERS: &str = "/_etcd/departed/members";
+
+/// The directory with the reason for the drain of each forgotten ephemeral worker, by the id of that worker's key.
+pub const PARKED_DRAINS: &str = "/_etcd/departed/drains";
+
+/// The parent directory of [`DROPPED_MEMBERS`] and [`PARKED_DRAINS`].
+const DEPARTED: &str = "/_etcd/departed";
+
 /// The parent directory of all reserved keys.
 pub(crate) const ETCD: &str = "/_etcd";
 
@@ -30,14 +39,16 @@ pub(crate) fn reserved_path(command: &Command) -> Option<&Path> {
     find_changed(command, is_reserved)
 }
 
-/// Returns the first of the members' records about locks that `command` would change, so that the
+/// Returns the first of the members' own records that `command` would change, so that the
 /// caller can refuse the write.
-pub fn lock_record_path(command: &Command) -> Option<&Path> {
-    find_changed(command, |path, _| is_lock_record(path.text()))
+pub fn member_record_path(command: &Command) -> Option<&Path> {
+    find_changed(command, |path, _| is_member_record(path.text()))
 }
 
-fn is_lock_record(text: &str) -> bool {
-    is_at_or_below(text, WITHDRAWN) || is_at_or_below(text, RECOVERED)
+fn is_member_record(text: &str) -> bool {
+    [WITHDRAWN, RECOVERED, DEPARTED]
+        .iter()
+        .any(|key| is_at_or_below(text, key))
 }
 
 /// Returns the first key that `command` changes and that `matches` accepts. The second argument of
@@ -73,12 +84,12 @@ fn is_at_or_below(text: &str, key: &str) -> bool {
 }
 
 /// Returns whether a key belongs to the cluster rather than to a client. These keys are the root, `/_etcd`, [`CONFIG`], and
-/// everything at or below [`MACHINES`], [`WITHDRAWN`] or [`RECOVERED`].
+/// everything at or below [`MACHINES`], [`WITHDRAWN`], [`RECOVERED`] or [`DEPARTED`].
 pub(crate) fn is_internal(path: &Path) -> bool {
     let text = path.text();
     path.is_root()
         || text == ETCD
         || text == CONFIG
         || is_at_or_below(text, MACHINES)
-        || is_lock_record(text)
+        || is_member_record(text)
 }

@@ -480,6 +480,11 @@ impl Host {
         self.enrolment.token.is_some() && !self.is_revoked
     }
 
+    /// Returns whether the host is a worker that is forgotten when it is gone. A revoked one stays on record.
+    pub fn is_ephemeral(&self) -> bool {
+        self.enrolment.token.is_some_and(ShortId::is_ephemeral) && !self.is_revoked
+    }
+
     /// Returns whether the lifetime of its key has ended.
     pub fn is_expired(&self, now: u64) -> bool {
         self.details.expiry.is_some_and(|expiry| expiry <= now)

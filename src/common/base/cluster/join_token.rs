@@ -18,6 +18,10 @@ use rcgen::{PKCS_ECDSA_P256_SHA256, PublicKeyData, SignatureAlgorithm};
 /// The start of a token, with the number of its format.
 const PREFIX: &str = "oxetcd1.";
 
+/// The first half of the id of an ephemeral token. The signature covers the id, and each enrolment records it, so
+/// neither the token nor the replicated state needs another field.
+const EPHEMERAL_MARK: [u8; 4] = [0xee; 4];
+
 /// The purpose of the key that signs tokens.
 const PURPOSE: &[u8] = b"join token";
 
@@ -64,6 +68,21 @@ impl ShortId {
     /// Parses 16 hex digits.
     pub fn parse(text: &str) -> Option<Self> {
         hex::decode(text).map(Self)
+    }
+
+    /// Makes the id of a new token from random bytes.
+    pub fn for_token(mut random: [u8; 8], is_ephemeral: bool) -> Self {
+        if is_ephemeral {
+            random[..EPHEMERAL_MARK.len()].copy_from_slice(&EPHEMERAL_MARK);
+        } else if random.starts_with(&EPHEMERAL_MARK) {
+            random[0] = 0;
+        }
+        Self(random)
+    }
+
+    /// Returns whether this is the id of a token whose workers are forgotten when they are gone.
+    pub fn is_ephemeral(self) -> bool {
+        self.0.starts_with(&EPHEMERAL_MARK)
     }
 }
 
@@ -215,6 +234,14 @@ mod tests {
             let mut altered = token.clone();
             change(&mut altered.claims);
             assert!(!altered.is_signed_by(&secret));
+        }
+    }
+
+    #[test]
+    fn only_the_id_of_an_ephemeral_token_is_ephemeral() {
+        for random in [[0; 8], [0xee; 8]] {
+            assert!(ShortId::for_token(random, true).is_ephemeral());
+            assert!(!ShortId::for_token(random, false).is_ephemeral());
         }
     }
 

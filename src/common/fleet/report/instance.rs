@@ -10,7 +10,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-use super::table::{HOSTS_MAX, RETENTION, SILENCE};
+use super::table::{HOSTS_MAX, RETENTION, SILENCE, Table};
 
 /// The header that identifies the sending daemon's [`Instance`]. Workers and standbys add it to their reports, and to
 /// requests that concern their own host.
@@ -112,10 +112,15 @@ impl Sightings {
         }
     }
 
-    /// Forgets the daemon processes that have been silent for `RETENTION`.
-    pub fn expire(&mut self, now: Instant) {
-        self.0.retain(|_, instances| {
-            instances.retain(|_, sighting| now - sighting.time() < RETENTION);
+    /// Forgets the daemon processes that have been silent for `RETENTION`, and the silent ones of hosts that `table` has forgotten.
+    pub fn expire(&mut self, table: &Table, now: Instant) {
+        self.0.retain(|host, instances| {
+            let retention = if table.is_forgotten(host) {
+                2 * SILENCE
+            } else {
+                RETENTION
+            };
+            instances.retain(|_, sighting| now - sighting.time() < retention);
             !instances.is_empty()
         });
     }
@@ -144,7 +149,7 @@ mod tests {
         let (mut all, start, seconds) = (Sightings::default(), Instant::now(), Duration::from_secs);
         all.hear("w1", 1, start + seconds(100));
         all.hear("w1", 1, start);
-        all.expire(start + seconds(90_000));
+        all.expire(&Table::default(), start + seconds(90_000));
         for (id, started, now, expected, case) in [
             (1, 101, 109, false, "it may still run"),
             (1, 101, 110, true, "a restart"),

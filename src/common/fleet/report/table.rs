@@ -25,6 +25,9 @@ pub(super) const RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 pub(super) const HOSTS_MAX: usize = 10_000;
 const BYTES_MAX: usize = 32 << 20;
 
+/// The number of tombstones that are kept, the newest first. Members exchange all of them every few seconds.
+const TOMBSTONES_MAX: usize = 256;
+
 /// The room beyond `BYTES_MAX` for reports that have lost all their items.
 const RESERVE_BYTES: usize = 4 << 20;
 
@@ -220,10 +223,24 @@ impl Table {
         let _ = self.insert(name.to_owned(), now, None, None, None);
     }
 
-    /// Drops the entries of hosts that have not been heard from for `RETENTION`.
+    /// Returns whether the table has the tombstone of host `name`.
+    pub(super) fn is_forgotten(&self, name: &str) -> bool {
+        (self.entries.get(name)).is_some_and(|entry| entry.report.is_none())
+    }
+
+    /// Drops the entries of hosts that have not been heard from for `RETENTION`, and the tombstones beyond `TOMBSTONES_MAX`.
     pub fn expire(&mut self, now: Instant) {
-        self.entries
-            .retain(|_, entry| now - entry.heard < RETENTION);
+        let tombstones = self.entries.values().filter(|entry| entry.report.is_none());
+        let mut ages = Vec::from_iter(tombstones.map(|entry| now - entry.heard));
+        ages.sort_unstable();
+        let tombstone_retention = ages
+            .get(TOMBSTONES_MAX)
+            .map_or(RETENTION, |age| RETENTION.min(*age));
+
+        self.entries.retain(|_, entry| match entry.report {
+            Some(_) => now - entry.heard < RETENTION,
+            None => now - entry.heard < tombstone_retention,
+        });
         self.bytes = self.entries.values().map(|entry| entry.bytes).sum();
         self.count = self.entries.values().filter_map(Entry::digest).count();
     }

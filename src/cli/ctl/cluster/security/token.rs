@@ -57,6 +57,7 @@ pub(crate) fn command() -> Command {
                     args::seconds("ttl",
                         "Time after which it enrols no more hosts, in seconds or with a unit (default: no limit).",
                     ),
+                    args::switch("ephemeral", "Forget each of its hosts when that powers off or is silent for ten minutes, as suits autoscaling."),
                 ]),
             Command::new("list")
                 .about("List the tokens that were used or revoked, with their hosts.")
@@ -99,9 +100,10 @@ fn create(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
             .map_err(|error| Exit::usage(format!("{file}: {error}")))?;
     }
 
-    let claims = make_claims(&secret, role, args::read_number(matches, "ttl"))?;
+    let mut claims = make_claims(&secret, role, args::read_number(matches, "ttl"))?;
+    claims.id = ShortId::for_token(claims.id.0, matches.get_flag("ephemeral"));
     let token = claims.clone().sign(&secret).to_text();
-    let json = json!({ "token": token, "id": claims.id.to_string(), "role": claims.role, "expiry": claims.expiry });
+    let json = json!({ "token": token, "id": claims.id.to_string(), "role": claims.role, "expiry": claims.expiry, "ephemeral": claims.id.is_ephemeral() });
     global.output.print_result(&format!("{token}\n"), &json)
 }
 
@@ -113,7 +115,7 @@ pub(crate) fn make_claims(secret: &Secret, role: String, ttl: Option<u64>) -> Re
     let ca = Ca::derive(secret).map_err(Exit::from_local)?;
 
     Ok(Claims {
-        id: ShortId(id.expose()),
+        id: ShortId::for_token(id.expose(), false),
         ca: ca.key,
         expiry: ttl.map(|ttl| now.saturating_add(ttl)),
         role,

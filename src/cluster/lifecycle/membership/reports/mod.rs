@@ -382,11 +382,16 @@ impl Reports {
 
         loop {
             let started = Instant::now();
-            self.lock_table().expire(started);
-            lock(&self.sightings).expire(started);
+            self.expire(started);
             self.gather().await;
             sleep(INTERVAL.saturating_sub(started.elapsed())).await;
         }
+    }
+
+    fn expire(&self, now: Instant) {
+        let mut table = self.lock_table();
+        lock(&self.sightings).expire(&table, now);
+        table.expire(now);
     }
 
     /// Asks all other members. Returns the names of those that did not send all their reports.

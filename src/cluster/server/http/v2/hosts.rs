@@ -10,6 +10,7 @@ use oxetcd_base::access::Author;
 use oxetcd_base::access::hosts::{HostChange, HostRefusal, Hosts, KeyId};
 use oxetcd_base::cluster::join_token::{P256Key, ShortId};
 use oxetcd_base::cluster::secret::SECRETS_MAX;
+use oxetcd_fleet::report::view::Presence;
 use oxetcd_lifecycle::membership::enrolment::{
     CheckIn, HostList, Issued, ListedHost, ListedToken, NewClient, Verdict, to_timestamp,
 };
@@ -108,7 +109,8 @@ async fn revoke_token(api: &ApiState, id: ShortId) -> Result<Reply, HostError> {
     Ok(reply::done())
 }
 
-/// Removes the records, the enrolment and the report of a host. A member loses only its records.
+/// Removes the records, the enrolment and the report of a host, and its seat if it is a member that is gone. A member that
+/// runs loses only its records.
 async fn forget(api: &ApiState, name: &str, is_forced: bool) -> Result<Reply, HostError> {
     if !is_forced {
         api.service.check_forgettable(name)?;
@@ -116,22 +118,33 @@ async fn forget(api: &ApiState, name: &str, is_forced: bool) -> Result<Reply, Ho
 
     let reports = &api.administration.reports;
     let view = reports.gather_view().await;
+    let host = view.host(name);
+    let is_enrolled = api.service.hosts().get(name).is_some();
+
+    let is_member = host.is_some_and(|host| host.role.is_member());
+    let is_gone = host.is_some_and(|host| host.state == Presence::Silent)
+        && view.unreached.iter().any(|member| member == name);
+    if is_member
+        && is_gone
+        && !is_enrolled
+        && let Err(refusal) = api.administration.remove(name, false).await
+    {
+        return Ok(reply::refused_member(&refusal, name));
+    }
+
     let had_records = match api.service.evict(name, &view).await {
         Ok(had_records) => had_records,
         Err(error) => return Ok(reply::refused_record(&error)),
     };
-    match view.host(name) {
-        Some(host) if host.role.is_member() && !had_records => {
-            return Ok(reply::refused_member_change(&format!(
-                "{name} is a member: remove it with etcdctl member remove"
-            )));
-        }
-        _ if api.service.hosts().get(name).is_some() => {
-            let change = HostChange::Forget(name.to_owned());
-            api.service.change_hosts(&change).await?;
-        }
-        None if !had_records => return Err(HostRefusal::UnknownHost(name.to_owned()).into()),
-        Some(_) | None => {}
+    if is_enrolled {
+        let change = HostChange::Forget(name.to_owned());
+        api.service.change_hosts(&change).await?;
+    } else if is_member && !is_gone && !had_records {
+        return Ok(reply::refused_member_change(&format!(
+            "{name} is a member that has just reported: stop it first, or remove it with etcdctl member remove"
+        )));
+    } else if host.is_none() && !had_records {
+        return Err(HostRefusal::UnknownHost(name.to_owned()).into());
     }
     reports.forget(name);
     info!(name, "host forgotten");

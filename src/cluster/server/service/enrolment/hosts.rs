@@ -28,6 +28,7 @@ use oxetcd_system::net::tls;
 
 use super::last_use::Uses;
 use super::vouchers::Grant;
+use crate::service::rollouts::record_error::RecordError;
 use crate::service::{Service, unix_time};
 
 /// How long the leader must have heard nothing from a host before a worker with a different key
@@ -155,6 +156,15 @@ pub(crate) enum HostError {
     Tls(#[from] tls::Error),
     #[error("cluster unavailable: {0:?}")]
     Unavailable(Refused),
+}
+
+impl From<RecordError> for HostError {
+    fn from(error: RecordError) -> Self {
+        if let RecordError::Unavailable(refused) = error {
+            return Self::Unavailable(refused);
+        }
+        Self::Overtaken(error.to_string())
+    }
 }
 
 impl From<Refused> for HostError {
@@ -390,16 +400,17 @@ impl Service {
                 return Err(HostRefusal::OtherName(enrolled_name).into());
             }
             Ok((_, known)) => known,
-            Err(HostError::LacksCa(_) | HostError::Refused(HostRefusal::UnknownKey))
-                if let Some(token) = &token =>
-            {
+            Err(HostError::LacksCa(_)) if let Some(token) = &token => {
                 let claims = self.verify_join_token(token)?;
                 return self.enrol(application, claims.into()).await.map(|()| None);
             }
-            Err(error @ HostError::Refused(HostRefusal::UnknownKey)) => {
-                let grant = self
-                    .redeem_voucher(*key, name, &application.endorsements)
-                    .ok_or(error)?;
+            Err(unknown @ HostError::Refused(HostRefusal::UnknownKey)) => {
+                let claims =
+                    (token.as_deref()).map_or(Err(unknown), |text| self.verify_join_token(text));
+                let grant = claims.map(Grant::from).or_else(|error| {
+                    let voucher = self.redeem_voucher(*key, name, &application.endorsements);
+                    voucher.ok_or(error)
+                })?;
                 return self.enrol(application, grant).await.map(|()| None);
             }
             Err(error) => {
@@ -414,6 +425,7 @@ impl Service {
         };
 
         self.registrar()?.note_check_in(*key);
+        self.restore_drain(name, *key).await?;
         if known.cas != *cas && !self.hosts().cas.has_dropped_all(cas) {
             self.admit_update(Some(*key))?;
             self.commit(&HostChange::Confirm(*key, cas.clone())).await?;
@@ -552,6 +564,8 @@ impl Service {
         }
 
         self.admit_update(holder.filter(|holder| holder == key))?;
+        // Drain first, so that a returning worker never announces its services.
+        self.restore_drain(name, *key).await?;
         self.commit(&change).await?;
         info!(name, token = %id, is_reinstalled = replaces.is_some(), "host enrolled");
         Ok(())

@@ -83,7 +83,7 @@ impl Service {
                 return Err(outdated.map_or(ServiceError::Denied, |(_, error)| error.into()));
             };
 
-            if let Some(path) = reserved::lock_record_path(command) {
+            if let Some(path) = reserved::member_record_path(command) {
                 return Err(self.applied().store.error(Code::Reserved, path).into());
             }
 

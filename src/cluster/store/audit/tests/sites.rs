@@ -212,8 +212,7 @@ fn restored_assignments_retire_nothing_until_the_next_apply() {
     let mut site = Site::with_hosts(ClusterVersion::V7);
     site.assign(&shop_on(1));
     site.store.skip_indices();
-    site.store
-        .record_recovery("restore", "n1", WallTime::default());
+    site.store.record_restore("n1", WallTime::default());
     assert_eq!(site.count_site_hooks(1), (1, false));
 
     assert_ne!(site.assign(&shop_on(1)), 0);

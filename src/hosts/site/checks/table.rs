@@ -173,7 +173,7 @@ checks! {
     IgnoredDirective "ignored-directive" Error Yes
         "A directive is misspelled, as `Restrat=` is, or is in the wrong section.";
     UnknownDirective "unknown-directive" Warning Yes
-        "A directive is unknown to systemd 257, and resembles no known one.";
+        "A directive is unknown to systemd 263, and resembles no known one.";
     InvalidDirective "invalid-directive" Error Yes
         "systemd would reject the value of a directive, such as `Restart=yes` or `After=network`.";
     ShellSyntax "shell-syntax" Error Yes

@@ -8,7 +8,7 @@ use super::{PLACEHOLDER, Problem};
 use crate::Check;
 use crate::diagnostic::spelling::is_misspelling;
 
-/// The names in the common sections: those of `systemd --dump-configuration-items` in versions 252 and 257.
+/// The names in the common sections: those that any version of systemd from 252 to 263 accepts.
 static NAMES: LazyLock<BTreeMap<&str, BTreeSet<&str>>> = LazyLock::new(|| {
     let sections = include_str!("directives.txt")
         .split('[')
@@ -70,7 +70,7 @@ fn describe_unknown<'a>(directive: &Directive<'a>, known: &BTreeSet<&str>) -> Pr
     // Only warn, because the hosts may have a later systemd.
     directive.report(
         Check::UnknownDirective,
-        format!("systemd 257 ignores {name}; see man systemd.directives"),
+        format!("systemd 263 ignores {name}; see man systemd.directives"),
     )
 }
 

@@ -5,7 +5,7 @@ use oxetcd_base::util::unit_file::{Directive, list_directives};
 use super::{HostFile, Problem};
 use crate::Check;
 
-/// The specifiers of systemd 257. Any other letter or digit after `%` is an error, and other characters stay.
+/// The specifiers of systemd 263. Any other letter or digit after `%` is an error, and other characters stay.
 const KNOWN: &str = "ABCDEGHIJLMNPRSTUVWYabcdfghijlmnopqrstuvwy";
 
 /// The specifiers that become an absolute path.

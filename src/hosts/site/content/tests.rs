@@ -83,6 +83,28 @@ fn unusual_lines_are_accepted() {
 }
 
 #[test]
+fn only_a_directive_that_no_systemd_has_is_unknown() {
+    for (lines, expected) in [
+        ("ExecReloadPost=/bin/true", None),
+        ("StateDirectoryQuota=1G\nRestartRandomizedDelaySec=5s", None),
+        ("[Unit]\nConditionVersion=systemd >= 258", None),
+        ("CPUShares=512", None),
+        ("SettingOfTheFuture=1", Some(Check::UnknownDirective)),
+    ] {
+        let text = format!("{HEAD}{lines}\n");
+        let files = [HostFile {
+            dest: UNIT,
+            text: &text,
+            is_executable: false,
+            is_utf8: true,
+        }];
+        let problems = check(&files, &[], |_| true);
+        let checks = Vec::from_iter(problems.iter().map(|problem| problem.check));
+        assert_eq!(checks, Vec::from_iter(expected), "{lines}");
+    }
+}
+
+#[test]
 fn the_files_that_a_unit_uses_are_checked() {
     let unit = format!("{HEAD}EnvironmentFile=-/etc/a\nExecStop=/opt/stop");
     for (dest, text, line) in [

@@ -114,7 +114,8 @@ rpm_is_older() { [ "$(rpm --eval "%{lua:print(rpm.vercmp('$1', '$2'))}")" = -1 ]
 # With an argument, only simulate.
 rpm_install() {
     simulates=${1-}
-    set -- --upgrade --oldpackage --replacepkgs "$package"
+    # rpm 6 refuses an unsigned package. The operator has chosen this file, and it has arrived over SSH.
+    set -- --upgrade --oldpackage --replacepkgs --nosignature "$package"
     if ! rpm -q oxetcd-client >/dev/null 2>&1; then
         rpm ${simulates:+--test} "$@"
         return

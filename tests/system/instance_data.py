@@ -23,6 +23,7 @@ PRIVATE, PUBLIC, ANCHOR = "10.114.0.2", "203.0.113.7", "10.19.0.5"
 MOCK = "http://127.0.0.1:8000"
 STATE = ["var/lib/cloud", "run/cloud-init"]
 DOCUMENT = "#cloud-config\ncoreos:\n  etcd:\n    addr: $public_ipv4:4001\n    peer-addr: $private_ipv4:7001\n"
+UNITS = "#cloud-config\ncoreos:\n  units: [{name: etcd.service, command: start}]\n"
 SCRIPT = "#!/bin/sh\ncat <<END\ncoreos:\nEND\n"
 EC2 = {"instance-id": "i-1", "local-ipv4": PRIVATE, "public-ipv4": PUBLIC}
 DROPLET = {
@@ -93,6 +94,11 @@ def to_mime(*parts):
     return MIMEMultipart(_subparts=[MIMEText(*part) for part in parts]).as_string()
 
 
+def to_archive(*parts):
+    """Return an archive of parts, each of which is a text, or a mapping with `content`."""
+    return "#cloud-config-archive\n" + "".join(f"- {json.dumps(part)}\n" for part in parts)
+
+
 def main():
     if (
         Path("/proc/net/route").read_text().splitlines()[1:]
@@ -125,6 +131,10 @@ def main():
     )
     for name, user_data in {
         "applied-mime": to_mime((SCRIPT, "x-shellscript"), (DOCUMENT, "cloud-config")),
+        "applied-archive": to_archive(SCRIPT, DOCUMENT),
+        "refused-archive": to_archive(DOCUMENT, UNITS),
+        "refused-archive-typed": to_archive({"type": "text/cloud-config", "content": DOCUMENT.partition("\n")[2]}, {"content": UNITS}),
+        "refused-mime": to_mime((DOCUMENT, "cloud-config"), (UNITS, "cloud-config")),
         "applied-jinja": "## template: jinja\n" + DOCUMENT,
         "applied-empty-line": "\n" + DOCUMENT,
         "ignored-mime": to_mime((SCRIPT, "x-shellscript")),

@@ -153,7 +153,7 @@ fn move_into(directory: &Path, folder: &Path) -> Result<(), StorageError> {
         // The other moves are durable before the member file is moved.
         let moved = File::open(folder)
             .and_then(|folder| folder.sync_all())
-            .and_then(|()| fs::rename(directory.join(name), folder.join(name)));
+            .and_then(|()| move_path(&directory.join(name), &folder.join(name)));
         match moved {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             moved => moved.map_err(io_error("move", &directory.join(name)))?,
@@ -163,6 +163,23 @@ fn move_into(directory: &Path, folder: &Path) -> Result<(), StorageError> {
         .into_iter()
         .try_for_each(|folder| File::open(folder)?.sync_all())
         .map_err(io_error("sync", folder))
+}
+
+/// Moves a file or a folder. overlayfs cannot rename a folder of a lower layer, such as one in the host's image, so that
+/// folder is moved entry by entry. A second call completes a move that a crash has interrupted.
+fn move_path(from: &Path, to: &Path) -> io::Result<()> {
+    match fs::rename(from, to) {
+        Err(error) if error.kind() == io::ErrorKind::CrossesDevices && from.is_dir() => {}
+        renamed => return renamed,
+    }
+
+    DirBuilder::new().recursive(true).mode(0o700).create(to)?;
+    // List the folder first, because reading it while it changes may skip entries.
+    for entry in fs::read_dir(from)?.collect::<io::Result<Vec<_>>>()? {
+        move_path(&entry.path(), &to.join(entry.file_name()))?;
+    }
+    File::open(to)?.sync_all()?;
+    fs::remove_dir(from)
 }
 
 fn io_error(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StorageError {

@@ -30,8 +30,8 @@ pub(super) fn choose_name(
         return Ok(new.clone());
     };
     let old = &identity.name;
-    // An untouched member was started before it was configured.
-    if old == new || config.force || config.name_chosen && is_untouched {
+    // An untouched member was started before it was configured, or on the host from which this host's image was made.
+    if old == new || config.force || is_untouched {
         return Ok(new.clone());
     }
     if config.can_keep_name() {

@@ -56,3 +56,25 @@ def test_etcdctl_refuses_the_rollouts_of_an_old_cluster(programs):
         error = run(programs / "etcdctl", "--no-sync", "-C", address, "rollout", "status", status=4)
         server.shutdown()
     assert f"{address} is too old for this etcdctl" in error
+
+
+def test_no_guarded_write_passes_a_worker_that_would_drop_its_guard(programs):
+    requests = []
+
+    class OldWorker(BaseHTTPRequestHandler):
+        def version_string(self):
+            return "oxetcd/0.9.0"
+
+        def do_GET(self):
+            requests.append(self.path)
+            self.send_response(200)
+            self.end_headers()
+            self.wfile.write(json.dumps({"version": 11}).encode())
+
+    with HTTPServer(("127.0.0.1", 0), OldWorker) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        address = f"127.0.0.1:{server.server_port}"
+        error = run(programs / "etcdctl", "--no-sync", "-C", address, "v3", "del", "/app", "--undo-on-failure", status=4)
+        server.shutdown()
+    assert "nothing was changed" in error and "upgrade that host" in error
+    assert requests == ["/v2/cluster-version"]

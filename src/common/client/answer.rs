@@ -36,6 +36,9 @@ pub struct Answer {
     /// Whether that server runs a release that is too old for this client.
     #[doc(hidden)]
     pub is_too_old: bool,
+    /// The major and the minor number of that server's release. A worker gives its own.
+    #[doc(hidden)]
+    pub release: Option<[u32; 2]>,
     /// Its body.
     pub body: Bytes,
 }
@@ -98,6 +101,7 @@ impl Answer {
             raft_term: read_number(&response.headers, "x-raft-term"),
             is_oxetcd: release.is_some(),
             is_too_old: release.is_some_and(oxetcd_fleet::release::is_too_old),
+            release: release.and_then(oxetcd_fleet::release::parse_number),
             body: response.body,
         }
     }

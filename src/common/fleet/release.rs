@@ -3,13 +3,15 @@
 /// The oldest supported release, as its major and minor number.
 const OLDEST: [u32; 2] = [0, 9];
 
-/// Returns whether `release`, such as `0.8.0`, is too old. Text that is no release is not.
+/// Returns the major and the minor number of a release such as `0.8.0`.
+pub fn parse_number(release: &str) -> Option<[u32; 2]> {
+    let mut numbers = release.split('.');
+    Some([numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?])
+}
+
+/// Returns whether `release` is too old. Text that is no release is not.
 pub fn is_too_old(release: &str) -> bool {
-    let mut numbers = release.split('.').map(str::parse::<u32>);
-    match (numbers.next(), numbers.next()) {
-        (Some(Ok(major)), Some(Ok(minor))) => [major, minor] < OLDEST,
-        _ => false,
-    }
+    parse_number(release).is_some_and(|number| number < OLDEST)
 }
 
 /// Describes a host that runs `release`, with the remedy, if that release is too old.

@@ -12,6 +12,9 @@ use crate::Exit;
 use crate::frame::session::Session;
 use crate::wait::change::count_keys;
 
+/// The first release whose workers and standbys forward the [`ChangeHeader`].
+const FORWARDING_RELEASE: [u32; 2] = [0, 10];
+
 /// Fails unless the cluster heeds the [`ChangeHeader`], because any other server would make a plain write.
 pub(in crate::change) async fn check_support(session: &Session) -> Result<(), Exit> {
     let response = session.fetch("/v2/cluster-version").await?;
@@ -29,6 +32,13 @@ pub(in crate::change) async fn check_support(session: &Session) -> Result<(), Ex
         return Err(Exit::refused(format!(
             "for this kind of write, --wait, --undo-on-failure and -m need cluster version {needed}, so nothing was changed: \
              upgrade all members, then run etcdctl cluster-version raise"
+        )));
+    }
+    if response.release < Some(FORWARDING_RELEASE) {
+        return Err(Exit::refused(format!(
+            "{} runs a release that would drop --wait, --undo-on-failure and -m, so nothing was changed: \
+             upgrade that host, or ask a member",
+            response.member
         )));
     }
     Ok(())

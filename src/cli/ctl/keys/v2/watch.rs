@@ -117,6 +117,7 @@ impl Following<'_> {
                         // Not part of the output.
                         is_oxetcd: false,
                         is_too_old: false,
+                        release: None,
                         body: Bytes::new(),
                     });
                     if self.is_another_cluster() {

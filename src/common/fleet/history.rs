@@ -234,7 +234,7 @@ pub struct HistoryEntry {
     pub has_values: bool,
     /// Whether the history lacks some of the change's keys or values. If so, an undo needs `force`.
     pub is_partial: bool,
-    /// What an undo of the change cannot restore or, for an undo, what it has not restored.
+    /// The keys that an undo of this change cannot restore, or that this undo has not restored.
     #[serde(default, skip_serializing_if = "Omissions::is_empty")]
     pub not_restored: Omissions,
     /// Whether the change includes secret keys. If so, its values are omitted unless the query asks

@@ -99,7 +99,7 @@ pub(super) fn read_json(path: &Path) -> Result<Value, SourceError> {
     })
 }
 
-/// What cloud-init's instance data says about the host's addresses. It keeps nothing else, so no secret can be printed.
+/// The host's addresses in cloud-init's instance data. It keeps nothing else, so no secret can be printed.
 #[derive(Default)]
 pub(crate) struct InstanceData {
     /// The file that was read.

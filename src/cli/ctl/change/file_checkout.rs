@@ -21,7 +21,7 @@ pub(super) struct FileCheckout {
     allows_divergence: bool,
 }
 
-/// What a command does with a checkout that is older than the applied commit.
+/// The treatment of a checkout that is older than the applied commit.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum OlderCheckout {
     Note,

@@ -65,7 +65,7 @@ pub(super) struct AuditRecord {
     /// The topmost v2 directory that the write of a single key has created. An undo removes it again,
     /// unless it has other keys by then.
     pub(super) created_directory: Option<String>,
-    /// What an undo of this write cannot restore or, for an undo, what it has not restored. Empty
+    /// The keys that an undo of this write cannot restore, or that this undo has not restored. Empty
     /// below cluster version 11.
     pub(super) omissions: Omissions,
     /// The results of the event hooks that a client has waited for, sorted by host and hook. Empty

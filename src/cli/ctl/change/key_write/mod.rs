@@ -1,4 +1,4 @@
-//! What all commands that write or remove keys share, in both APIs.
+//! The common part of all commands that write or remove keys, in both APIs.
 //!
 //! A command describes its write as a [`KeyWrite`]. With one of the `flags`, the write runs as a job of `apply`, with the
 //! same checks, queue, wait and output. Without them, the command calls [`prepare`], and sends its request itself.
@@ -29,9 +29,9 @@ use crate::frame::session::Session;
 /// The write of one command.
 pub(crate) struct KeyWrite<'a> {
     pub(crate) api: Api,
-    /// What it does if its conditions hold.
+    /// Its effects if its conditions hold.
     pub(crate) edits: Vec<Edit>,
-    /// What a transaction does otherwise.
+    /// The effects of a transaction whose conditions do not hold.
     pub(crate) other_edits: Vec<Edit>,
     /// The command's own request. It is `None` for an unconditional write of one permanent value, which is sent as an
     /// apply, because that works at every cluster version.

@@ -25,7 +25,7 @@ pub(super) async fn choose_name(directory: &Path) -> PathBuf {
     }
 }
 
-/// What a rotation has done besides keeping the wanted number of backups.
+/// The effects of a rotation besides keeping the wanted number of backups.
 pub(super) struct Rotation {
     /// The number of backups of other clusters, which all stay: after a loss, they are the only ones with the keys.
     pub(super) foreign: usize,

@@ -14,7 +14,7 @@ use crate::frame::session::{self, Session};
 use crate::frame::terminal::password::read_secret;
 use crate::{Exit, GlobalOptions};
 
-/// What a command does to its key.
+/// The operation of a command on its key.
 pub(super) enum Action {
     Put(Put),
     Delete(Delete),

@@ -30,7 +30,7 @@ pub struct InputDigests {
     pub expiring: String,
 }
 
-/// What a host remembers of its releases. It is part of the hook's state file.
+/// A host's record of its releases. It is part of the hook's state file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Ledger {
@@ -83,7 +83,7 @@ pub enum TurnScope {
     Everything,
 }
 
-/// What a host has to do about the present keys.
+/// A host's next action for the present keys.
 #[derive(Clone, Debug)]
 pub struct Decision {
     /// The digest that identifies the files in a change.

@@ -53,7 +53,7 @@ pub(crate) struct RenderRecord {
     pub(crate) files: BTreeMap<PathBuf, String>,
     #[serde(skip_serializing_if = "FileWrites::is_empty")]
     pub(crate) writes: FileWrites,
-    /// What the last good files were rendered from. Only a hook that rolls back or takes turns records it.
+    /// The release and the facts of the last good files. Only a hook that rolls back or takes turns records it.
     #[serde(flatten)]
     pub(crate) ledger: Ledger,
     /// The texts of the local templates among those inputs, by destination.

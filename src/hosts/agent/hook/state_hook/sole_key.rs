@@ -15,7 +15,7 @@ use oxetcd_template::watched::tree::{Tree, TreeNode, clean};
 use crate::hook::plan::state::{FileSource, StatePlan};
 use crate::hook::render::prepare::Prepared;
 
-/// What a hook's last rendering has read, if that was one key.
+/// The key that a hook's last rendering has read, if it has read only one.
 #[derive(Default)]
 pub(super) struct SoleKey {
     last: RefCell<Option<Reading>>,

@@ -12,7 +12,7 @@ pub(super) const OLDER_FACT: &str = "has gone back to an older fact";
 pub(super) const FOREIGN_VALUES: &str = "loads values that the store never had";
 pub(super) const UNTRIED_COMMAND: &str = "runs an untried command without a turn";
 
-/// What one host has loaded so far.
+/// The values that one host has loaded so far.
 #[derive(Default)]
 pub(super) struct Witness {
     /// The latest expiring value of the primary.

@@ -25,7 +25,7 @@ pub(super) struct Files {
     pub(super) values: Values,
 }
 
-/// What survives a restart of the hook.
+/// The state that survives a restart of the hook.
 #[derive(Default)]
 pub(super) struct Disk {
     pub(super) command: u64,

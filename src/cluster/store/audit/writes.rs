@@ -156,7 +156,9 @@ impl Store {
         let recorded = self.audit.recorded(Api::V2);
         let below = self.tree.below(directory);
         let mut diffs = below.iter().filter_map(|path| {
-            if !is_noted && !recorded.contains(path.text().as_bytes()) {
+            // A note on a directory overrides no opt-out below it.
+            let key = path.text().as_bytes();
+            if !recorded.contains(key) && (!is_noted || recorded.excludes(key)) {
                 return None;
             }
 

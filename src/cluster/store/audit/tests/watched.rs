@@ -260,6 +260,28 @@ fn a_note_overrides_an_opt_out_only_if_it_means_no_other_key() {
 }
 
 #[test]
+fn a_note_on_the_ttl_of_a_directory_overrides_no_opt_out() {
+    let mut site = Site::watching(Api::V2);
+    site.order(HistoryOperation::Untrack(site.prefix("/s/w/private")))
+        .expect("untracked");
+    site.put("/s/w/a", "public", None);
+    site.put("/s/w/private", "hunter2", None);
+
+    let earlier = site.store.last_change_id();
+    let update = codec::encode_command(&Command::Update {
+        path: path("/s/w"),
+        value: None,
+        directory: true,
+        ttl: TTL,
+    });
+    site.send_without_author([super::notes::NOTED, &update].concat().into());
+
+    assert!(site.store.last_change_id() > earlier);
+    let records = site.store.audit.to_image().concat();
+    assert!(!String::from_utf8_lossy(&records).contains("hunter2"));
+}
+
+#[test]
 fn only_a_writer_sees_the_values_that_nobody_has_asked_to_record() {
     let mut site = Site::watching(Api::V2);
     site.put("/s/w/a", "1", None);

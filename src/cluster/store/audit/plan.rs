@@ -106,7 +106,7 @@ impl Store {
             for directory in self.check_tree(&named, &keys)? {
                 let node = to_path(directory.as_bytes()).and_then(|path| self.tree.get(&path));
                 if node.is_some_and(|node| node.deadline.is_some()) {
-                    let reason = "this directory has a TTL, so its keys cannot be permanent; etcdctl updatedir removes it";
+                    let reason = "this directory has a TTL, so its keys cannot be permanent; remove the directory first";
                     return Err(refuse(directory, reason));
                 }
             }

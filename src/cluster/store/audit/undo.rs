@@ -159,7 +159,7 @@ impl Store {
             Err(ChangeRefusal::UndoDenied(id))
         } else if !record.subject.is_empty() {
             Err(cannot(
-                "it gave a directory a TTL; remove that with etcdctl updatedir, or undo the expiry",
+                "it gave a directory a TTL, which cannot be taken back; undo the expiry instead, which etcdctl updatedir --ttl 1 brings forward",
             ))
         } else if record.is_partial() && !(can_restore_part && request.force) {
             Err(cannot(&describe_lost_values(&record, can_restore_part)))

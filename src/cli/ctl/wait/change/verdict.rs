@@ -39,6 +39,9 @@ impl ChangeWait<'_> {
             return format!("{} on {hosts}.", self.describe_values());
         };
         let Some(decisive) = decisive else {
+            if !results.is_empty() {
+                return format!("{} on {hosts}.", self.describe_values());
+            }
             return format!("Change {id} is stored, but no state hook watches its keys.");
         };
         if decisive.id != id {

@@ -92,18 +92,23 @@ impl Deployer {
     }
 
     pub(super) fn finish_refresh(&mut self, result: Result<(), Fault>, now: Instant) {
-        let fault = match result {
+        let failure = match result {
             Ok(()) => {
                 self.refresh.owed = None;
-                self.refresh.failure = None;
-                return;
+                None
             }
             Err(fault) if fault.kind == FaultKind::Superseded => return,
-            Err(fault) => fault,
+            Err(fault) => {
+                self.refresh.retry.back_off(now);
+                Some(fault.reason)
+            }
         };
 
-        self.refresh.failure = Some(fault.reason);
-        self.refresh.retry.back_off(now);
+        // A host whose refresh fails does not report its keys as applied.
+        if failure.is_some() != self.refresh.failure.is_some() {
+            self.machine.repeat(now);
+        }
+        self.refresh.failure = failure;
     }
 
     /// Records that newer keys have ended the change `trial`.

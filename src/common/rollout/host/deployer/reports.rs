@@ -118,14 +118,16 @@ impl Deployer {
     }
 
     /// Returns why the host must not count as up to date, although it has the current files.
-    fn find_objection(&self, ends_turn: bool) -> Option<&'static str> {
+    fn find_objection(&self, ends_turn: bool) -> Option<&str> {
         // A client's hook holds up no other host, and has no queue status.
         self.machine.queue_status()?;
 
-        if self.is_file_outdated && !ends_turn {
+        if ends_turn {
+            None
+        } else if self.is_file_outdated {
             Some("its edited hook file is not in effect; run etcdctl hook check there")
         } else {
-            None
+            self.refresh.find_failure().map(String::as_str)
         }
     }
 

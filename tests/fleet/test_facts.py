@@ -828,3 +828,40 @@ def test_a_host_without_a_daemon_takes_no_turns_and_says_so(programs, processes,
 
     host.put("wrong")
     host.wait_for("rolled back", "first\nnone")
+
+
+def test_a_ttl_over_a_key_that_has_never_passed_reaches_one_host(rollout):
+    start(rollout)
+    rollout.admin.put("wrong", name="primary")
+    rollout.wait_for_halt()
+    for host in rollout.hosts:
+        wait_for(lambda host=host: host.read_status().get("status") in ("halted", "rolled back"), f"{host.name} has the key")
+
+    put_primary(rollout.admin, "dead")
+    wait_for(lambda: any("dead" in list_primaries(host) for host in rollout.hosts), "a host tries the expiring key")
+    first = next(host for host in rollout.hosts if "dead" in list_primaries(host))
+    others = [host for host in rollout.hosts if host is not first]
+    first.wait_for("rolled back", "first\nnone")
+
+    # The key stays part of a change after a restart, and during the refresh for another expiring key.
+    others[0].kill()
+    others[0].start()
+    put_primary(rollout.admin, "x", key="other")
+    for host in others:
+        host.wait_for("halted", "first\nnone")
+
+    put_primary(rollout.admin, "n1")
+    rollout.wait_until_applied("first\nn1")
+    assert [host for host in rollout.hosts if "dead" in list_primaries(host)] == [first]
+
+
+def test_a_host_whose_expiring_key_fails_is_not_applied(rollout):
+    start(rollout)
+    put_primary(rollout.admin, "dead")
+    for host in rollout.hosts:
+        host.wait_for("failing", "first\ndead", "verify")
+    wait_for(lambda: all(host["phase"] != "applied" for host in rollout.read()["hosts"]), "no host counts as applied")
+    rollout.admin.ctl("rollout", "wait", "/config/app", "--api", rollout.admin.api, status=5)
+
+    put_primary(rollout.admin, "n1")
+    rollout.wait_until_applied("first\nn1")

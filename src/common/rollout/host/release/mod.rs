@@ -12,6 +12,8 @@ mod facts;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use oxetcd_fleet::rollout::View;
@@ -43,6 +45,10 @@ pub struct Ledger {
     /// The latest rendering, by which a hook recognizes a rolled-back change after its own restart.
     #[serde(skip_serializing_if = "Option::is_none")]
     latest: Option<KnownVersion>,
+    /// The expiring keys that have replaced permanent ones, until a change has passed with them. The passed
+    /// release does not reveal such a key if the permanent value has never passed here.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    replacements: BTreeSet<String>,
 }
 
 /// The digests of a rendering and of its inputs.
@@ -64,7 +70,7 @@ pub struct Wanted<'a> {
     pub rendered: &'a str,
     /// The digest of the newest facts [beside](Facts::beside) the release that last passed.
     pub facts: &'a str,
-    /// The digest of the other expiring keys, which [replace](Facts::replacing) permanent keys of that release.
+    /// The digest of the other expiring keys, which [replace](Facts::replacing) permanent keys.
     pub replacements: &'a str,
     pub comparison: Comparison,
     pub has_never_passed: bool,
@@ -132,7 +138,8 @@ impl Ledger {
             return decision;
         };
 
-        let is_same_release = passed.has_release_of(wanted.inputs);
+        let is_same_release =
+            passed.has_release_of(wanted.inputs) && wanted.replacements.is_empty();
         let has_other_facts = self.has_untried_facts || passed.expiring != wanted.facts;
         if is_same_release && has_other_facts {
             decision.comparison.can_roll_back = false;
@@ -172,6 +179,27 @@ impl Ledger {
         version
     }
 
+    /// Takes in the `newest` facts, which follow the `earlier` ones. `was_permanent` describes the keys that
+    /// were present with the earlier facts. Returns whether the ledger has changed, and so must be saved.
+    pub fn follow(
+        &mut self,
+        earlier: &Facts,
+        newest: &Facts,
+        was_permanent: impl Fn(&str) -> bool,
+    ) -> bool {
+        let is_replacement = |key: &str| {
+            self.is_replacement(key) || was_permanent(key) && !earlier.0.contains_key(key)
+        };
+        let replacements = newest.replacing(is_replacement).0.into_keys();
+        let replacements = BTreeSet::from_iter(replacements.map(|key| key.to_string()));
+        std::mem::replace(&mut self.replacements, replacements) != self.replacements
+    }
+
+    /// Returns whether the expiring `key` belongs to a change, and is no fact yet.
+    pub fn is_replacement(&self, key: &str) -> bool {
+        self.replacements.contains(key)
+    }
+
     /// Returns whether the copies of the last good files have the facts with this digest, so that a
     /// rollback need not render them again. `None` stands for the facts of the files in place.
     pub fn has_copies_with(&self, facts: Option<&str>) -> bool {
@@ -187,8 +215,9 @@ impl Ledger {
         self.has_untried_facts |= !self.has_copies_with(Some(facts));
     }
 
-    /// Records that files with these inputs have passed.
-    pub fn note_pass(&mut self, inputs: InputDigests) {
+    /// Records that files with these inputs have passed. `has_key` describes the keys of their rendering.
+    pub fn note_pass(&mut self, inputs: InputDigests, has_key: impl Fn(&str) -> bool) {
+        self.replacements.retain(|key| !has_key(key));
         self.passed = Some(inputs);
         self.has_untried_facts = false;
     }

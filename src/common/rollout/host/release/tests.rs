@@ -21,7 +21,7 @@ fn to_inputs(permanent: &str, expiring: &str) -> InputDigests {
 
 fn to_ledger(passed: InputDigests) -> Ledger {
     let mut ledger = Ledger::default();
-    ledger.note_pass(passed);
+    ledger.note_pass(passed, |_| true);
     ledger
 }
 

@@ -16,7 +16,7 @@ use oxetcd_template::watched::tree::Tree;
 use oxetcd_template::watched::v3::{self, Warnings, to_index};
 
 use super::listing;
-use super::state::{SETTLE_MAX, read_events, read_part, read_parts};
+use super::state::{KeyReadError, SETTLE_MAX, read_events, read_part, read_parts};
 
 /// A way to find the values that the keys had at an earlier index.
 #[derive(Clone, Copy)]
@@ -79,10 +79,8 @@ pub(crate) async fn list_past_candidates(
     client: &Arc<Client>,
     subjects: &[Subject],
     index: u64,
-) -> Vec<Tree> {
-    let Ok(present) = read_parts(client, subjects, 0, &[], &mut Warnings::default()).await else {
-        return Vec::new();
-    };
+) -> Result<Vec<Tree>, Box<KeyReadError>> {
+    let present = read_parts(client, subjects, 0, &[], &mut Warnings::default()).await?;
 
     let mut candidates = Vec::new();
     for source in PAST_SOURCES {
@@ -98,7 +96,7 @@ pub(crate) async fn list_past_candidates(
             .await,
         );
     }
-    candidates
+    Ok(candidates)
 }
 
 async fn rewind_parts(

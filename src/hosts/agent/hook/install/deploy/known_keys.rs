@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use oxetcd_rollout::host::release::{Facts, InputDigests, KnownFacts};
+use oxetcd_rollout::host::release::{Facts, InputDigests, KnownFacts, Ledger};
 
 use crate::hook::plan::state::StatePlan;
 use crate::hook::record::facts;
@@ -15,6 +15,8 @@ pub(crate) struct KnownKeys {
     pub(super) passed: Option<Arc<Release>>,
     /// The digests of the release that this process has last saved or read.
     pub(super) saved: Option<InputDigests>,
+    /// The release of the latest rendering.
+    pub(super) wanted: Option<Arc<Release>>,
     pub(super) facts: KnownFacts,
     /// The digest of the facts that this process has last saved. An earlier one may have saved them
     /// on the disk, before the hook had a file on a tmpfs.
@@ -28,6 +30,7 @@ impl KnownKeys {
         Self {
             passed: None,
             saved: None,
+            wanted: None,
             facts: facts::load(plan, record),
             saved_facts: String::new(),
             has_searched: false,
@@ -43,21 +46,31 @@ impl KnownKeys {
     }
 
     /// Returns the digest of the newest facts beside the passed release, if any facts are known.
-    pub(crate) fn digest_facts(&self) -> Option<String> {
+    pub(crate) fn digest_facts(&self, ledger: &Ledger) -> Option<String> {
         let facts = self.facts.newest()?;
-        Some(facts.beside(|key| self.has_passed_key(key)).to_digest())
+        Some(
+            facts
+                .beside(|key| self.is_replacement(ledger, key))
+                .to_digest(),
+        )
     }
 
-    /// Returns the digest of the expiring keys that have replaced permanent keys of the passed release.
-    pub(crate) fn digest_replacements(&self) -> Option<String> {
+    /// Returns the digest of the expiring keys that have replaced permanent keys.
+    pub(crate) fn digest_replacements(&self, ledger: &Ledger) -> Option<String> {
         let facts = self.facts.newest()?;
-        Some(facts.replacing(|key| self.has_passed_key(key)).to_digest())
+        Some(
+            facts
+                .replacing(|key| self.is_replacement(ledger, key))
+                .to_digest(),
+        )
     }
 
-    fn has_passed_key(&self, key: &str) -> bool {
-        self.passed
-            .as_ref()
-            .is_some_and(|passed| passed.has_key(key))
+    fn is_replacement(&self, ledger: &Ledger, key: &str) -> bool {
+        ledger.is_replacement(key)
+            || self
+                .passed
+                .as_ref()
+                .is_some_and(|passed| passed.has_key(key))
     }
 
     /// Returns the passed release if it has yet to be saved, and counts it as saved.

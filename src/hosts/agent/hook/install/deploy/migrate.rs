@@ -9,19 +9,23 @@ use oxetcd_rollout::host::release::Facts;
 
 use super::Applier;
 use crate::hook::keys::rewind::list_past_candidates;
+use crate::hook::keys::state::KeyReadError;
 use crate::hook::record::release::Release;
 use crate::hook::render::prepare::Prepared;
 use crate::hook::render::release::ReleaseRendering;
 
 impl Applier {
     /// Reads the keys at the index of the files in place, and records them as the passed release if they render
-    /// exactly those files.
-    pub(super) async fn recover_passed_release(&mut self, latest: &Prepared) {
+    /// exactly those files. Fails if the cluster has not answered, so that the search is repeated.
+    pub(super) async fn recover_passed_release(
+        &mut self,
+        latest: &Prepared,
+    ) -> Result<(), Box<KeyReadError>> {
         let Self { plan, record, .. } = &*self;
         let has_settled_files =
             !record.has_never_passed() && !record.is_command_pending && !plan.is_untried(record);
         if !has_settled_files || self.balancer.is_some() || self.has_files_of(latest) {
-            return;
+            return Ok(());
         }
 
         let plan = self.to_passed_plan();
@@ -29,7 +33,7 @@ impl Applier {
         let newest = self.keys.newest_facts().cloned().unwrap_or_default();
         let subjects = plan.watched_subjects();
 
-        for tree in Box::pin(list_past_candidates(&self.client, &subjects, index)).await {
+        for tree in Box::pin(list_past_candidates(&self.client, &subjects, index)).await? {
             let release = Arc::new(Release::capture(&plan, &tree));
 
             // The files have no facts if the hook's first expiring key has just appeared.
@@ -51,10 +55,12 @@ impl Applier {
                         ];
                         self.record.earlier_state = Some(states);
                     }
-                    return self.keep_release(basis).await;
+                    self.keep_release(basis).await;
+                    return Ok(());
                 }
             }
         }
+        Ok(())
     }
 
     /// Gives `latest` the state that 0.9.0 has reported for its permanent keys, until they pass or change. A halt

@@ -28,8 +28,11 @@ impl Applier {
         latest: &Prepared,
     ) -> Result<Prepared, ApplyError> {
         let passed = self.record.ledger.passed.as_ref();
-        let is_newer = (latest.basis.as_ref().zip(passed))
-            .is_some_and(|(present, passed)| !passed.has_release_of(&present.digests));
+        let replacements = self.keys.digest_replacements(&self.record.ledger);
+        let has_replacement = replacements.is_some_and(|digest| !digest.is_empty());
+        let is_newer = (latest.basis.as_ref().zip(passed)).is_some_and(|(present, passed)| {
+            has_replacement || !passed.has_release_of(&present.digests)
+        });
         let (Some(facts), true) = (self.keys.facts.newest().cloned(), is_newer) else {
             return Ok(latest.clone());
         };
@@ -48,6 +51,7 @@ impl Applier {
     ) -> Result<Prepared, ApplyError> {
         let plan = self.to_passed_plan();
         let present = latest.and_then(|latest| latest.basis.as_ref());
+        let facts = &facts.beside(|key| self.record.ledger.is_replacement(key));
         let rendering = ReleaseRendering {
             plan: &plan,
             release: self.find_passed_release().await?,
@@ -94,7 +98,7 @@ impl Applier {
         }
 
         let is_complete = self.load_good_files().await?.is_complete();
-        let facts = self.keys.digest_facts();
+        let facts = self.keys.digest_facts(&self.record.ledger);
         if is_complete && self.record.ledger.has_copies_with(facts.as_deref()) {
             self.note_newest_facts().save(self).await;
             return Ok(());

@@ -44,14 +44,25 @@ impl Applier {
         let Some(basis) = &latest.basis else {
             return;
         };
+        let earlier = self.keys.newest_facts().cloned().unwrap_or_default();
         facts::follow(&mut self.keys.facts, &basis.tree);
+
+        let wanted = self.keys.wanted.replace(Arc::clone(&basis.release));
+        let was_permanent = |key: &str| wanted.as_ref().is_some_and(|wanted| wanted.has_key(key));
+        if let Some(newest) = self.keys.facts.newest()
+            && self.record.ledger.follow(&earlier, newest, was_permanent)
+        {
+            let saved = Box::pin(self.save()).await;
+            self.warn_on_error(saved);
+        }
 
         let passed = self.record.ledger.passed.as_ref();
         if passed.is_some_and(|passed| passed.has_release_of(&basis.digests)) {
             self.keys.passed = Some(Arc::clone(&basis.release));
         } else if passed.is_none() {
-            if self.keys.has_facts() && !std::mem::replace(&mut self.keys.has_searched, true) {
-                Box::pin(self.recover_passed_release(latest)).await;
+            if self.keys.has_facts() && !self.keys.has_searched {
+                self.keys.has_searched =
+                    Box::pin(self.recover_passed_release(latest)).await.is_ok();
             }
         } else if self.keys.has_facts() {
             // Only that release tells which expiring keys replace permanent ones. A refresh reports an error.
@@ -99,8 +110,10 @@ impl Applier {
     /// Records that files with the newest facts are about to be installed. The caller must save the
     /// result and the state file first.
     pub(super) fn note_newest_facts(&mut self) -> UnsavedKeys {
-        let (Some(facts), Some(beside)) = (self.keys.facts.newest(), self.keys.digest_facts())
-        else {
+        let (Some(facts), Some(beside)) = (
+            self.keys.facts.newest(),
+            self.keys.digest_facts(&self.record.ledger),
+        ) else {
             return UnsavedKeys::default();
         };
 
@@ -120,7 +133,8 @@ impl Applier {
 
     /// Records and saves the release of files that have passed.
     pub(super) async fn keep_release(&mut self, basis: &Basis) {
-        self.record.ledger.note_pass(basis.digests.clone());
+        let has_key = |key: &str| basis.tree.find(key).is_some();
+        self.record.ledger.note_pass(basis.digests.clone(), has_key);
         self.adopt_release(&basis.release);
 
         let is_settled = |key: &str| basis.release.has_key(key) || basis.tree.watched(key).is_err();

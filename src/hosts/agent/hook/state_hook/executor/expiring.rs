@@ -26,8 +26,8 @@ impl Executor {
         let wanted = Wanted {
             inputs: &basis.digests,
             rendered: &prepared.digest,
-            facts: &keys.digest_facts().unwrap_or_default(),
-            replacements: &keys.digest_replacements().unwrap_or_default(),
+            facts: &keys.digest_facts(&record.ledger).unwrap_or_default(),
+            replacements: &keys.digest_replacements(&record.ledger).unwrap_or_default(),
             comparison,
             has_never_passed: record.has_never_passed(),
             has_failed: self.deployer.machine().has_failed(),

@@ -63,7 +63,8 @@ impl Witness {
     }
 }
 
-/// Returns whether `files` follow the primary promptly. That is not required while it is a permanent key.
+/// Returns whether `files` follow the primary promptly. That is not required while it is a permanent key,
+/// or while the host has yet to apply the change in which it has replaced one.
 pub(super) fn is_following(files: &Files, connected_at: u64, store: &Store, now: u64) -> bool {
     let Some(deadline) = now
         .checked_sub(FACT_DELAY_MAX)
@@ -74,7 +75,13 @@ pub(super) fn is_following(files: &Files, connected_at: u64, store: &Store, now:
 
     let first = (store.versions).partition_point(|version| version.time <= deadline) - 1;
     let loaded = files.values.get(PRIMARY).copied();
+    let mut earlier = store.versions[..=first].iter().rev();
+    let before_expiring = earlier.find(|version| !version.expiring.contains_key(PRIMARY));
+    let is_replacement =
+        before_expiring.is_some_and(|version| version.permanent.contains_key(PRIMARY));
+
     files.release.keys.contains_key(PRIMARY)
+        || is_replacement && loaded.is_none()
         || store.versions[first..].iter().any(|version| {
             version.permanent.contains_key(PRIMARY) || version.find(PRIMARY) == loaded
         })

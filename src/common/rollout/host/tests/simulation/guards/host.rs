@@ -46,6 +46,8 @@ pub(super) struct Host {
     pub(super) deployer: Option<Deployer>,
     ledger: Ledger,
     known: KnownFacts,
+    /// The permanent keys that this process has last seen.
+    permanent: Values,
     /// The index at which this process has listed the keys.
     listed: Option<usize>,
     /// The index of the latest rendering, and its release.
@@ -125,6 +127,7 @@ impl Host {
             }
             Some(_) | None => KnownFacts::default(),
         };
+        self.permanent.clear();
         self.listed = None;
         self.rendered = None;
         self.trial = None;
@@ -139,7 +142,23 @@ impl Host {
     pub(super) fn follow(&mut self, store: &Store) {
         let index = store.index();
         let stated = store.list_facts(*self.listed.get_or_insert(index), index);
+        let earlier = self.known.newest().cloned().unwrap_or_default();
         self.known.follow(stated, |key| store.look_up(key, index));
+
+        let permanent = std::mem::replace(&mut self.permanent, store.present().permanent.clone());
+        let newest = self.known.newest().expect("the keys were read");
+        if self
+            .ledger
+            .follow(&earlier, newest, |key| permanent.contains_key(key))
+        {
+            self.save();
+        }
+    }
+
+    /// Returns the newest facts with which the passed release is rendered.
+    fn list_passed_facts(&self) -> Option<Facts> {
+        let facts = self.known.newest()?;
+        Some(facts.beside(|key| self.ledger.is_replacement(key)))
     }
 
     /// Renders the present keys, and tells the deployer what the ledger has decided.
@@ -162,11 +181,13 @@ impl Host {
         }
 
         let passed = self.find_passed().unwrap_or_default();
-        let replacements = facts.replacing(|key| passed.keys.contains_key(key));
+        let is_replacement =
+            |key: &str| passed.keys.contains_key(key) || self.ledger.is_replacement(key);
+        let replacements = facts.replacing(is_replacement);
         let wanted = Wanted {
-            inputs: &self.to_digests(&release),
+            inputs: &self.to_digests(&release, &facts),
             rendered: &format!("{:?}", files.values),
-            facts: &passed.select(&facts).to_digest(),
+            facts: &facts.beside(is_replacement).to_digest(),
             replacements: &replacements.to_digest(),
             comparison: Comparison {
                 is_current,
@@ -207,9 +228,7 @@ impl Host {
     /// Carries out a step that concerns the files.
     pub(super) fn take_step(&mut self, step: Step, kind: TrialKind) {
         if step == Step::Replace {
-            let release = self.choose_release(kind);
-            let facts = self.known.newest().expect("a change has read the keys");
-            self.install(Some(release.render(facts)));
+            self.install(Some(self.render_for(kind)));
             self.disk.is_command_pending = true;
         } else if step == Step::Restore {
             let files = self.renew_good_files();
@@ -224,21 +243,25 @@ impl Host {
         }
     }
 
-    fn choose_release(&self, kind: TrialKind) -> Release {
+    fn render_for(&self, kind: TrialKind) -> Files {
         let (_, wanted) = self.rendered.clone().expect("a change has rendered files");
-        let passed = self.ledger.passed.as_ref();
-        let is_newer =
-            passed.is_some_and(|passed| !passed.has_release_of(&self.to_digests(&wanted)));
+        let facts = self.known.newest().expect("a change has read the keys");
+        let inputs = self.to_digests(&wanted, facts);
+
+        let passed_facts = self.list_passed_facts().unwrap_or_default();
+        let is_newer = passed_facts != *facts
+            || (self.ledger.passed.as_ref()).is_some_and(|passed| !passed.has_release_of(&inputs));
         match self.find_passed() {
-            Some(passed) if kind == TrialKind::Refresh && is_newer => passed,
-            Some(_) | None => wanted,
+            Some(passed) if kind == TrialKind::Refresh && is_newer => passed.render(&passed_facts),
+            Some(_) | None => wanted.render(facts),
         }
     }
 
     fn renew_good_files(&mut self) -> Option<Files> {
         self.rendered_with = None;
         let good = self.disk.good.clone()?;
-        let facts = self.known.newest();
+        let facts = self.list_passed_facts();
+        let facts = facts.as_ref();
 
         let digest = facts.map(|facts| good.release.select(facts).to_digest());
         let are_copies_valid = self.ledger.has_copies_with(digest.as_deref());
@@ -254,7 +277,8 @@ impl Host {
     fn install(&mut self, files: Option<Files>) {
         if let Some(facts) = self.known.newest() {
             let passed = self.find_passed().unwrap_or_default();
-            self.ledger.note_install(&passed.select(facts).to_digest());
+            let beside = passed.select(&self.list_passed_facts().unwrap_or_default());
+            self.ledger.note_install(&beside.to_digest());
             self.disk.facts = Some(facts.clone());
         }
 
@@ -265,7 +289,11 @@ impl Host {
 
     fn pass(&mut self) {
         let files = self.disk.files.clone().expect("files have passed");
-        self.ledger.note_pass(self.to_digests(&files.release));
+        let has_key = |key: &str| files.values.contains_key(key);
+        let facts = self.known.newest().expect("the keys were read");
+        let facts = facts.beside(|key| self.ledger.is_replacement(key) && !has_key(key));
+        self.ledger
+            .note_pass(self.to_digests(&files.release, &facts), has_key);
         self.known
             .note_pass(|key| files.release.keys.contains_key(key));
 
@@ -278,8 +306,7 @@ impl Host {
         Some(self.disk.good.as_ref()?.release.clone())
     }
 
-    fn to_digests(&self, release: &Release) -> InputDigests {
-        let facts = self.known.newest().expect("the keys were read");
+    fn to_digests(&self, release: &Release, facts: &Facts) -> InputDigests {
         InputDigests {
             permanent: Vec::from_iter(
                 release

@@ -156,7 +156,8 @@ impl Transport {
 
     /// Returns whether `server` is sent the credentials.
     pub(super) fn trusts(&self, server: &Address) -> bool {
-        lock(&self.trusted).contains(server)
+        let trusted = lock(&self.trusted);
+        trusted.contains(server) || server.ip.is_some() && trusted.contains(&server.with_ip(None))
     }
 
     /// Returns whether `member` is shown the certificate of this host.

@@ -119,11 +119,7 @@ fn is_same_daemon(one: &Address, other: &Address) -> bool {
 }
 
 fn to_socket(path: String) -> Address {
-    Address {
-        host: path,
-        port: 0,
-        tls: false,
-    }
+    Address::new(path, 0, false)
 }
 
 fn exists(socket: &Address) -> bool {

@@ -31,7 +31,8 @@ impl Client {
         mut take: impl FnMut(Bytes) -> bool,
     ) -> Result<Answer, Error> {
         let mut tried = Vec::new();
-        for member in &self.members() {
+        let mut round = self.start_round();
+        while let Some(member) = &round.next(&tried).await {
             self.observe(member, request);
             let mut has_begun = false;
             let taken = |piece| {

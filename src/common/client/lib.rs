@@ -2,7 +2,7 @@
 //! write applied twice. `oxetcd::client` re-exports the part that other projects may use.
 //!
 //! - `request`, `answer`, `response`, `error`: the inputs and outputs of [`Client`].
-//! - `connection`, `redirect`: how a request reaches a member.
+//! - `round`, `connection`, `redirect`: how a request reaches a member.
 //! - `fault`, `failover`: the kinds of failure, and the limits of failover.
 //! - `watch`: watches that resume. `liveness` checks their members.
 //! - `v3`: the calls and watches of the v3 API.
@@ -38,6 +38,7 @@ pub mod renewal;
 pub mod report;
 mod request;
 mod response;
+mod round;
 mod secret_marks;
 mod site;
 mod sync;
@@ -372,14 +373,9 @@ impl Client {
     }
 
     async fn send_to_any(&self, request: &Request) -> Result<Answer, Error> {
-        let first = self.preferred();
         let (mut tried, mut lost) = (Vec::new(), None);
-        let members = self.members();
-        for offset in 0..members.len() {
-            let index = first.wrapping_add(offset) % members.len();
-            let Some(member) = members.get(index) else {
-                break;
-            };
+        let mut round = self.start_round();
+        while let Some(member) = &round.next(&tried).await {
             self.observe(member, request);
             let outcome = self.send_to(member, request).await;
             if let Err(failure) = &outcome {
@@ -389,11 +385,15 @@ impl Client {
                 // The refusal of a repetition says nothing about the first attempt.
                 Ok(answer) if lost.is_some() && is_inconclusive(&answer) => {}
                 Ok(answer) => {
-                    self.preferred.store(index, Ordering::Relaxed);
+                    // The caller may turn to the next member, which a name alone does not have.
+                    if answer.is_worth_failover() && member.is_name() {
+                        Box::pin(self.resolve_name(member)).await;
+                    }
+                    self.prefer(member);
                     return Ok(answer);
                 }
                 Err(failure) if failure.sent && !request.is_repeatable() => {
-                    self.preferred.store(index + 1, Ordering::Relaxed);
+                    self.pass_over(member).await;
                     let error = Error::NoResponse {
                         member: member.clone(),
                         cause: Box::new(failure.cause),

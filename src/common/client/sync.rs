@@ -37,10 +37,8 @@ impl Client {
 
     async fn sync_once(&self) -> Result<Vec<Address>, Error> {
         *lock(&self.sync_due) = Some(Instant::now() + SYNC_INTERVAL);
-        let (mut known, mut tried) = (self.members(), Vec::new());
-        let first = self.preferred() % known.len().max(1);
-        known.rotate_left(first);
-        for member in known {
+        let (mut round, mut tried) = (self.start_round(), Vec::new());
+        while let Some(member) = round.next(&tried).await {
             match self.fetch_members(&member).await {
                 Ok(list) => {
                     // Do not fail over from TLS to a listed member without it, as no redirect may lead there either.

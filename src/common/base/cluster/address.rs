@@ -19,6 +19,9 @@ pub struct Address {
     pub port: u16,
     /// Whether its URL is `https`.
     pub tls: bool,
+    /// The one address of the name `host` to connect to; none for any of them. TLS and HTTP still use the name.
+    #[doc(hidden)]
+    pub ip: Option<IpAddr>,
 }
 
 /// An invalid address.
@@ -39,6 +42,40 @@ fn invalid<T>(what: impl Into<String>, expected: &'static str) -> Result<T, Inva
 }
 
 impl Address {
+    /// Creates an address from its parts, without checking them.
+    pub fn new(host: String, port: u16, tls: bool) -> Self {
+        Self {
+            host,
+            port,
+            tls,
+            ip: None,
+        }
+    }
+
+    /// Returns this address, pinned to one address of its name, or to none.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_ip(&self, ip: Option<IpAddr>) -> Self {
+        Self { ip, ..self.clone() }
+    }
+
+    /// Returns this address with the IP address that it is pinned to in place of its name.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn to_numeric(&self) -> Self {
+        match self.ip {
+            Some(ip) => Self::new(ip.to_string(), self.port, self.tls),
+            None => self.clone(),
+        }
+    }
+
+    /// Returns whether it has a host name that may stand for several hosts. `localhost` and a pinned name do not.
+    #[doc(hidden)]
+    pub fn is_name(&self) -> bool {
+        let is_ip = self.without_zone().host.parse::<IpAddr>().is_ok();
+        !is_ip && self.ip.is_none() && !self.is_socket() && !self.is_loopback()
+    }
+
     /// This address with another port.
     #[must_use]
     pub fn with_port(&self, port: u16) -> Self {
@@ -63,6 +100,9 @@ impl Address {
 
     /// Whether it is the same host and port, with TLS or without. The case of a host name makes no difference.
     pub fn is_same_endpoint(&self, other: &Self) -> bool {
+        if self.ip.is_some() || other.ip.is_some() {
+            return self.to_numeric().is_same_endpoint(&other.to_numeric());
+        }
         self.host.eq_ignore_ascii_case(&other.host) && self.port == other.port
     }
 
@@ -112,7 +152,7 @@ impl Address {
         let (rest, tls) = strip_scheme(text)?;
         let (host, port) = split_port(rest)?;
         match port {
-            Some(port) => Ok(Self { host, port, tls }),
+            Some(port) => Ok(Self::new(host, port, tls)),
             None => invalid("has no port", EXPECTED),
         }
     }
@@ -126,11 +166,9 @@ impl Address {
     pub fn parse_server(text: &str, port: u16) -> Result<Self, InvalidAddress> {
         match text.trim().strip_prefix("unix://") {
             None => Self::parse_with_port(text, port),
-            Some(path) if path.starts_with('/') && !path.contains('\0') => Ok(Self {
-                host: path.to_owned(),
-                port: 0,
-                tls: false,
-            }),
+            Some(path) if path.starts_with('/') && !path.contains('\0') => {
+                Ok(Self::new(path.to_owned(), 0, false))
+            }
             Some(_) => invalid(
                 "is not the absolute path of a socket",
                 "unix:///run/etcd/client.sock",
@@ -147,11 +185,7 @@ impl Address {
     pub fn parse_with_port(text: &str, port: u16) -> Result<Self, InvalidAddress> {
         let (rest, tls) = strip_scheme(text)?;
         let (host, given) = split_port(rest)?;
-        Ok(Self {
-            host,
-            port: given.unwrap_or(port),
-            tls,
-        })
+        Ok(Self::new(host, given.unwrap_or(port), tls))
     }
 }
 

@@ -1,7 +1,6 @@
 //! Calls with one request and one response.
 
 use std::any::Any;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -161,22 +160,18 @@ impl Client {
         call: &dyn AnyCall,
         limit: Option<Duration>,
     ) -> Result<(Address, AnyResponse), Error> {
-        let (first, members) = (self.preferred(), self.members());
         let (mut tried, mut refusal) = (Vec::new(), None);
-        let in_turn = members.iter().enumerate().cycle();
-        for (index, member) in in_turn
-            .skip(first % members.len().max(1))
-            .take(members.len())
-        {
+        let mut round = self.start_round();
+        while let Some(member) = &round.next(&tried).await {
             let failed = match self.call_logged_in(member, call, limit).await {
                 Ok((responder, response)) => {
-                    self.preferred.store(index, Ordering::Relaxed);
+                    self.prefer(member);
                     return Ok((responder.member, response));
                 }
                 Err(Failed::Refused(error)) if !error.is_transient() => return Err(error),
                 Err(failed) => failed,
             };
-            self.preferred.store(index + 1, Ordering::Relaxed);
+            self.pass_over(member).await;
             match failed {
                 Failed::Refused(error) if call.is_repeatable() || error.is_without_leader() => {
                     refusal = Some(error);

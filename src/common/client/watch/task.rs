@@ -134,6 +134,11 @@ impl<T: Item> Failover<T> {
             if let Some(member) = members.into_iter().find(is_new) {
                 return Ok(member);
             }
+            let hosts = Box::pin(self.client.resolve_names(&self.tried)).await;
+            if !hosts.is_empty() {
+                continue;
+            }
+
             let error = Error::NoMember(std::mem::take(&mut self.tried));
             if !self.was_established {
                 return Err(error);

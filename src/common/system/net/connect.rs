@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, UnixStream, lookup_host};
+use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 
 use oxetcd_base::cluster::Address;
 
+use super::names::look_up;
 use super::race::race;
 use super::stream::Stream;
 use super::tls::Connector;
@@ -167,10 +168,7 @@ pub async fn connect_tcp(to: &Address, options: ConnectOptions) -> Result<TcpStr
 
 async fn try_addresses(to: &Address) -> Result<TcpStream, ConnectError> {
     let no_name = |error: &str| ConnectError::NameNotFound(to.host.clone(), error.to_owned());
-    let addresses = lookup_host((to.host.as_str(), to.port))
-        .await
-        .map_err(|error| no_name(&error.to_string()))?;
-    let connected = connect_any(addresses.collect()).await;
+    let connected = connect_any(look_up(to).await?).await;
     connected.map_err(|mut errors| {
         errors
             .pop()

@@ -13,6 +13,7 @@ pub mod http;
 pub mod links;
 pub mod liveness;
 pub mod managed;
+pub mod names;
 pub mod pem;
 mod pinned;
 pub mod pool;
@@ -34,7 +35,7 @@ pub use connect::{
 };
 pub use guarded::Guarded;
 pub use proxy::ProxyRule;
-pub use race::staggered_race;
+pub use race::{find_responsive, staggered_race};
 pub use reach::check_reach;
 pub use stream::Stream;
 pub use thread::RuntimeThread;

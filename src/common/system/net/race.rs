@@ -5,6 +5,8 @@
 
 use std::time::Duration;
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -13,8 +15,12 @@ use oxetcd_base::cluster::Address;
 /// The delay before the next host is tried as well.
 const HEAD_START: Duration = Duration::from_millis(250);
 
+/// The time within which all attempts start. Many hosts get a shorter head start, so that those that are down do not use
+/// up the caller's timeout.
+const SPREAD_MAX: Duration = Duration::from_secs(1);
+
 /// The number of hosts that are tried at the same time; the next one waits until one of them has ended.
-const CONCURRENT_MAX: usize = 8;
+const CONCURRENT_MAX: usize = 32;
 
 /// Try `hosts` until one succeeds; the attempts at the others are dropped then.
 ///
@@ -43,6 +49,8 @@ where
     E: Send + 'static,
     F: Future<Output = Result<T, E>> + Send + 'static,
 {
+    let count = u32::try_from(hosts.len()).unwrap_or(u32::MAX);
+    let head_start = HEAD_START.min(SPREAD_MAX / count.max(1));
     let mut remaining = hosts.iter().enumerate();
     let mut running = JoinSet::new();
     let mut errors = Vec::new();
@@ -53,7 +61,7 @@ where
             let attempt = attempt(host.clone());
             running.spawn(async move { (index, attempt.await) });
         }
-        match timeout(HEAD_START, running.join_next()).await {
+        match timeout(head_start, running.join_next()).await {
             Ok(Some(Ok((_, Ok(value))))) => return Ok(value),
             Ok(Some(Ok((index, Err(error))))) => errors.push((index, error)),
             // The attempt panicked, or it is time for the next one.
@@ -63,6 +71,26 @@ where
     }
     errors.sort_by_key(|(index, _)| *index);
     Err(errors.into_iter().map(|(_, error)| error).collect())
+}
+
+/// Runs all `checks` at once. Returns the results of the first that succeeds and of those that follow it shortly, so that
+/// a host that is down causes no timeout.
+pub async fn find_responsive<T>(checks: Vec<impl Future<Output = Option<T>>>) -> Vec<T> {
+    let mut pending = FuturesUnordered::from_iter(checks);
+    let mut found = Vec::new();
+    while found.is_empty()
+        && let Some(result) = pending.next().await
+    {
+        found.extend(result);
+    }
+
+    let stragglers = async {
+        while let Some(result) = pending.next().await {
+            found.extend(result);
+        }
+    };
+    let _ = timeout(HEAD_START, stragglers).await;
+    found
 }
 
 #[cfg(test)]
@@ -114,7 +142,7 @@ mod tests {
     async fn errors_are_in_order_and_attempts_are_bounded() {
         let now = Arc::new(AtomicUsize::new(0));
         let most = Arc::new(AtomicUsize::new(0));
-        let hosts = hosts(20);
+        let hosts = hosts(80);
         let bad = staggered_race(&hosts, |host| {
             let (now, most) = (now.clone(), most.clone());
             async move {
@@ -127,7 +155,7 @@ mod tests {
                 Err::<(), u16>(host.port)
             }
         });
-        assert_eq!(bad.await, Err((1..=20).collect()));
+        assert_eq!(bad.await, Err((1..=80).collect()));
         assert!(most.load(Ordering::SeqCst) <= CONCURRENT_MAX);
         assert_eq!(
             staggered_race(&[], |_| async { Ok::<(), ()>(()) }).await,

@@ -112,11 +112,7 @@ pub(super) async fn check_port(
         let reason = "ETCD_HOST_ADDRESS must be set to this host's address";
         return Err(HealthFault::Unknown(reason.to_owned()));
     };
-    let address = Address {
-        host,
-        port,
-        tls: false,
-    };
+    let address = Address::new(host, port, false);
     let timeout = probe.timeout_seconds.map(Duration::from_secs);
     let options = ConnectOptions {
         timeout: timeout.unwrap_or(DEFAULT_CHECK_TIMEOUT),

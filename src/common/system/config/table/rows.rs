@@ -114,13 +114,13 @@ ETCD_OPTIONS = [
         "URL of a discovery token: https://HOST/TOKEN, or a directory of any v2 keys API. The first member to \
          register there founds the cluster."),
     Peers = value(&["peers"], &["ETCD_PEERS"], "HOST:PORT,...", None, Cluster,
-        "Peer addresses (-peer-addr) of the cluster to join, comma-separated. Without -peers, -peers-file and \
-         -discovery, a new cluster is founded."),
+        "Peer addresses (-peer-addr) of the cluster to join, comma-separated. A name stands for all its addresses. \
+         Without -peers, -peers-file and -discovery, a new cluster is founded."),
     PeersFile = value(&["peers-file"], &["ETCD_PEERS_FILE"], "FILE", None, Cluster,
         "File with peer addresses, in addition to -peers, separated by commas or white space."),
     ClusterSize = value(&["cluster-size"], &["ETCD_CLUSTER_SIZE"], "COUNT", None, Cluster,
-        "Number of members of a static cluster, where every host has the same -peers, its own address included. The host \
-         whose address sorts first founds it. Without -peer-addr, a host uses its own address from the list."),
+        "Number of members of a cluster whose hosts all have the same -peers: a list of their addresses, or a name that has \
+         them. The host whose address sorts first founds it. Without -peer-addr, a host uses its own address from a list."),
     Force = switch(&["force", "f"], &[], Some("false"), Cluster,
         "Move the contents of the data directory into a subdirectory, and start as with an empty one. It acts once, until a start \
          without it."),

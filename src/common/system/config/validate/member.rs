@@ -9,7 +9,6 @@ use oxetcd_base::cluster::{Address, Settings};
 use super::Merged;
 use super::limits::ClientLimits;
 use super::proxy::ProxyMode;
-use crate::config::EtcdFiles;
 use crate::config::errors::ConfigError;
 use crate::config::table::OptionId;
 use crate::config::values::TlsFiles;
@@ -18,6 +17,7 @@ use crate::config::values::discovery::{self, DiscoveryUrl};
 use crate::config::values::etcd3::Etcd3Settings;
 use crate::config::values::tls_policy::Managed;
 use crate::config::values::{self, Console, InvalidValue, Ready, invalid};
+use crate::config::{EtcdFiles, hostname};
 
 /// The configuration of a member, validated.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -124,6 +124,27 @@ impl MemberConfig {
     /// Returns whether the name in the data directory has precedence over [`Self::name`].
     pub fn can_keep_name(&self) -> bool {
         !self.name_chosen || self.is_name_expanded
+    }
+
+    /// Returns whether `peers` stands for the hosts that its names have at the time. It does not if it is a static list:
+    /// one of IP addresses, one in which this host has an entry of its own, or etcd's `initial-cluster`.
+    pub fn has_shared_name(&self) -> bool {
+        let is_own_name = |peer: &Address| {
+            let short = peer.host.split('.').next();
+            let mut names = [self.name.clone()].into_iter().chain(hostname());
+            names.any(|name| name == peer.host || Some(name.as_str()) == short)
+        };
+        let is_listed = self.peers.iter().any(|peer| {
+            peer.is_same_endpoint(&self.peer.advertised)
+                || self.peers.len() > 1 && is_own_name(peer)
+        });
+        self.peers.iter().any(Address::is_name) && !is_listed && !self.is_etcd3
+    }
+
+    /// Lists the host names in `peers`. Clients may reach this host by any of them.
+    pub fn list_peer_names(&self) -> impl Iterator<Item = String> {
+        let names = self.peers.iter().filter(|peer| peer.is_name());
+        names.map(|peer| peer.host.trim_suffix('.').to_owned())
     }
 
     /// The options whose values differ in `new`, one description each.

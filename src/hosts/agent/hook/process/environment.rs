@@ -110,7 +110,8 @@ pub(crate) fn hook_variables(name: &str, client: &Client) -> Vec<(&'static str, 
     // List Unix sockets last, because scripts expect the first URL to be HTTP. etcdctl still
     // prefers a socket, wherever it is in the list.
     members.sort_by_key(Address::is_socket);
-    let members: Vec<String> = members.iter().map(Address::url).collect();
+    let mut members: Vec<String> = members.iter().map(Address::url).collect();
+    members.dedup();
     vec![
         ("ETCD_HOOK_NAME", String::from(name)),
         ("ETCDCTL_PEERS", members.join(",")),

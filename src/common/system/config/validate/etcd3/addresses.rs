@@ -127,6 +127,7 @@ impl Translation {
             port: options.default_port,
             tls: self.layer.has_value(options.cert_file)
                 || advertised.as_ref().is_some_and(|url| url.tls),
+            ip: None,
         };
         let listen = listen.unwrap_or_else(|| vec![default.clone()]);
         let advertised = advertised

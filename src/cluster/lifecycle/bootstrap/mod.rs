@@ -4,6 +4,7 @@
 //! - [`local`]: the data directory, and the member or the standby that it becomes.
 //! - `survey`: the rule for founding a cluster.
 //! - `found`: the first member of a new cluster, also of one that hosts with the same list of peers form.
+//! - `shared_name`: the same for hosts that share a name in `-peers`.
 //! - `join`: one more member of a cluster, or a standby.
 //! - `peer_url`: the peer URL of a member that restarts with etcd 3's options.
 //! - `takeover`: the first start on the data of etcd 3.
@@ -34,6 +35,7 @@ mod name;
 mod old_cluster;
 mod peer_url;
 pub mod plan;
+mod shared_name;
 mod staged_restore;
 mod survey;
 mod takeover;
@@ -54,6 +56,7 @@ use oxetcd_replication::wal::{DataDir, Founding, Identity, Note};
 use oxetcd_system::config::{MemberConfig, is_of_earlier_release};
 use oxetcd_system::host::Failure;
 use oxetcd_system::host::systemd::{self, sandbox};
+use oxetcd_system::net::names;
 
 use crate::membership::client::RetryPolicy;
 use crate::membership::probe::{DryRun, PeerState, dry_run_join, probe, throwaway_identity};
@@ -366,9 +369,14 @@ impl Executor<'_> {
         Ok(plan)
     }
 
-    /// Returns whether the stored member is the founder of the static list, at its listed address.
+    /// Returns whether the stored member is the founder of the static list or the shared name, at its listed address.
     fn has_founded_list(&self, spec: &MemberSpec, state: Option<&RecoveredState>) -> bool {
-        let first = found::founder_of_list(self.config).filter(|first| spec.is_at(first));
+        let mut first = found::founder_of_list(self.config);
+        if first.is_some() && self.config.has_shared_name() {
+            // The name may have other hosts by now. The member that the package starts is on loopback.
+            first = Some(&self.config.peer.advertised).filter(|own| !own.is_loopback());
+        }
+        let first = first.filter(|first| spec.is_at(first));
         first.zip(state).is_some_and(|(first, state)| {
             let mut members = state.store.members().cloned();
             members.any(|member| MemberSpec::from(member).is_at(first))
@@ -383,7 +391,8 @@ impl Executor<'_> {
     ) -> Result<Vec<ClusterId>, Failure> {
         let local = throwaway_identity(self.access, spec)?;
         let mut clusters = Vec::new();
-        for state in join_all(addresses.iter().map(|address| probe(&local, address))).await {
+        let hosts = names::resolve(addresses).await;
+        for state in join_all(hosts.iter().map(|address| probe(&local, address))).await {
             if let PeerState::Member(cluster) = state {
                 clusters.push(cluster);
             }
@@ -434,8 +443,12 @@ impl Executor<'_> {
                     ))
                 })
             }
-            (Start::Join(peers), _) if config.cluster_size.is_some() => {
-                found::found_or_join(config, directory, spec, contacts(peers)).await
+            (Start::Join(peers), _) if let Some(size) = config.cluster_size => {
+                if config.has_shared_name() {
+                    shared_name::found_or_join(config, directory, spec, contacts(peers), size).await
+                } else {
+                    found::found_or_join(config, directory, spec, contacts(peers)).await
+                }
             }
             (Start::Join(peers), _) => {
                 let retry = RetryPolicy {

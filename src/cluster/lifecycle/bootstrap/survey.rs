@@ -5,6 +5,8 @@
 //! 3. every listed or registered host responds that it waits for one, since a silent host may be a stopped member;
 //! 4. no member of a cluster dials its peer port meanwhile.
 //!
+//! A name that the hosts share adds conditions, which are in `shared_name`.
+//!
 //! With etcd 3's options a majority of the list is enough, as in etcd, and the first of those founds. Two hosts that cannot see
 //! each other may both do so, but only the cluster that a majority joins serves clients.
 
@@ -16,10 +18,11 @@ use tracing::info;
 
 use oxetcd_base::cluster::{Address, ClusterId, MemberSpec};
 use oxetcd_base::util::backoff::Backoff;
-use oxetcd_replication::transport::ForeignMember;
+use oxetcd_replication::transport::{ForeignMember, Local};
 use oxetcd_replication::wal::DataDir;
 use oxetcd_system::config::{Listen, MemberConfig};
 use oxetcd_system::host::{Failure, systemd};
+use oxetcd_system::net::names;
 
 use crate::membership::client::list_reasons;
 use crate::membership::probe::{PeerState, probe};
@@ -41,6 +44,39 @@ pub(super) enum Verdict {
     Found(Vec<Address>),
     /// A cluster exists at some of these addresses.
     Join(Vec<Address>),
+}
+
+/// The pauses between rounds of probes, and the report of what the host waits for.
+pub(super) struct Waiting {
+    backoff: Backoff,
+    reported: String,
+}
+
+impl Default for Waiting {
+    fn default() -> Self {
+        Self {
+            backoff: Backoff::new(PAUSE_MIN, PAUSE_MAX),
+            reported: String::new(),
+        }
+    }
+}
+
+impl Waiting {
+    /// Tells the log and the service manager what the host waits for, if that has changed.
+    pub(super) fn report(&mut self, waiting_for: String) {
+        if waiting_for != self.reported {
+            info!(
+                waiting_for,
+                "waiting for the other hosts before the cluster is founded"
+            );
+            systemd::status(&format!("no cluster yet, waiting for {waiting_for}"));
+            self.reported = waiting_for;
+        }
+    }
+
+    pub(super) async fn pause(&mut self) {
+        sleep(self.backoff.next_delay()).await;
+    }
 }
 
 /// The addresses that a host without data asks.
@@ -70,10 +106,11 @@ impl Survey<'_> {
         }
         let local = self.access.identify(directory, self.spec)?;
         self.access.port.join_as(local.clone());
-        let (mut backoff, mut reported) = (Backoff::new(PAUSE_MIN, PAUSE_MAX), String::new());
+        let mut waiting = Waiting::default();
         let mut has_listened = false;
         loop {
-            let states = join_all(addresses.iter().map(|address| probe(&local, address))).await;
+            let states =
+                join_all(addresses.iter().map(|address| probe_hosts(&local, address))).await;
             let has_cluster =
                 |state: &PeerState| matches!(state, PeerState::Member(_) | PeerState::Standby);
             if states.iter().any(has_cluster) {
@@ -95,15 +132,8 @@ impl Survey<'_> {
                 return Ok(Verdict::Found(others.map(|(address, _)| address).collect()));
             };
             has_listened = false;
-            if waiting_for != reported {
-                info!(
-                    waiting_for,
-                    "waiting for the other hosts before the cluster is founded"
-                );
-                systemd::status(&format!("no cluster yet, waiting for {waiting_for}"));
-                reported = waiting_for;
-            }
-            sleep(backoff.next_delay()).await;
+            waiting.report(waiting_for);
+            waiting.pause().await;
         }
     }
 
@@ -156,6 +186,20 @@ impl Survey<'_> {
             Some(list_reasons(&silent))
         }
     }
+}
+
+/// Probes each host that `address` stands for. Returns the state of one that has a cluster, or else of one that responds.
+async fn probe_hosts(local: &Local, address: &Address) -> PeerState {
+    let hosts = names::resolve(std::slice::from_ref(address)).await;
+    let states = join_all(hosts.iter().map(|host| probe(local, host))).await;
+    let best = states.into_iter().min_by_key(|state| match state {
+        PeerState::Member(_) => 0,
+        PeerState::Standby => 1,
+        PeerState::Own => 2,
+        PeerState::Waiting => 3,
+        PeerState::Unknown(_) => 4,
+    });
+    best.unwrap_or_else(|| PeerState::Unknown("it has no address".to_owned()))
 }
 
 /// Opens the peer port and waits briefly for a member of another cluster than `own`; returns its address. This is the only

@@ -27,7 +27,7 @@ use super::reports::READ_REPORTS;
 use super::requests::{
     AdminRequest, JoinProofs, NO_PROOF, decode_join, decode_tls_mode, encode_response, member_at,
 };
-use super::static_list::dial_back;
+use super::static_list::{dial_back, list_single_hosts};
 
 /// A member's handler for requests on links.
 #[derive(Clone)]
@@ -189,7 +189,8 @@ impl Answers {
             Err(Refusal::Unproved { has_secret: false })
                 if !policy.has_proofs() && !conditions.has_access_control =>
             {
-                dial_back(&self.local, &self.listed, member).await?;
+                let listed = list_single_hosts(&self.listed).await;
+                dial_back(&self.local, &listed, member).await?;
                 Ok((Grounds::Proof, None))
             }
             checked => Ok((Grounds::Proof, checked?)),

@@ -16,8 +16,8 @@ use oxetcd_base::cluster::{
 };
 use oxetcd_replication::transport::http::{self, Failure};
 use oxetcd_replication::transport::{DialError, Local, Purpose, ask_version, dial};
-use oxetcd_system::net::staggered_race;
 use oxetcd_system::net::tls::Connector;
+use oxetcd_system::net::{names, staggered_race};
 
 use super::access::PeerAccess;
 use super::api::{self, Malformed};
@@ -126,7 +126,7 @@ pub struct NoMemberList(Vec<(Address, MemberListError)>);
 /// Returns the reason for each address, in a line.
 pub fn list_reasons(reasons: &[(Address, impl fmt::Display)]) -> String {
     let reasons = reasons.iter();
-    let reasons = reasons.map(|(address, reason)| format!("{address}: {reason}"));
+    let reasons = reasons.map(|(address, reason)| format!("{}: {reason}", address.to_numeric()));
     reasons.collect::<Vec<_>>().join("; ")
 }
 
@@ -171,7 +171,8 @@ pub(super) async fn request_admission(
 ) -> Result<JoinAnswer, JoinFailure> {
     let mut round: u32 = 0;
     loop {
-        let responses = staggered_race(peers, |peer| {
+        let hosts = names::resolve(peers).await;
+        let responses = staggered_race(&hosts, |peer| {
             ask_for_decision(access.clone(), peer, applicant.clone())
         });
         let undecided = match responses.await {
@@ -209,7 +210,7 @@ pub(super) async fn request_admission(
             });
         }
         for (peer, reason) in &reasons {
-            info!(%peer, reason, "not admitted yet");
+            info!(peer = %peer.to_numeric(), reason, "not admitted yet");
         }
         let retry_in = format!("{}s", retry.interval.as_secs_f64());
         info!(round, retry_in, "retrying to join");
@@ -408,6 +409,24 @@ pub(crate) async fn request_member_list(
 ///
 /// [`NoMemberList`]: none of them has one.
 pub async fn find_member_list(
+    tls: &Connector,
+    contacts: &[Address],
+    cluster: ClusterId,
+) -> Result<MemberList, NoMemberList> {
+    let found = ask_for_member_list(tls, contacts, cluster).await;
+    if found.is_ok() {
+        return found;
+    }
+
+    // Resolve names only now, because a standby asks twice a second.
+    let hosts = names::resolve(contacts).await;
+    if hosts == contacts {
+        return found;
+    }
+    ask_for_member_list(tls, &hosts, cluster).await
+}
+
+async fn ask_for_member_list(
     tls: &Connector,
     contacts: &[Address],
     cluster: ClusterId,

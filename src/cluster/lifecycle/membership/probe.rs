@@ -6,7 +6,7 @@ use std::time::Duration;
 use oxetcd_base::cluster::{
     Address, AdmissionChain, ClusterId, MemberKey, MemberSpec, RefusalKind,
 };
-use oxetcd_replication::transport::{DialError, Local, Purpose, dial};
+use oxetcd_replication::transport::{DialError, Link, Local, Purpose, dial};
 use oxetcd_replication::wal::{draw_member, random_bytes};
 use oxetcd_system::host::Failure;
 
@@ -32,12 +32,18 @@ pub enum PeerState {
 
 /// Returns the state of the host at `address`.
 pub async fn probe(local: &Local, address: &Address) -> PeerState {
+    probe_with_link(local, address).await.0
+}
+
+/// Returns the state of the host at `address`, and the link of the address check if the host has accepted it.
+pub(crate) async fn probe_with_link(local: &Local, address: &Address) -> (PeerState, Option<Link>) {
     // A member refuses callers that name another cluster.
     let local = Local {
         cluster: None,
         ..local.clone()
     };
-    match dial(&local, None, address, Purpose::AddressCheck).await {
+    let dialled = dial(&local, None, address, Purpose::AddressCheck).await;
+    let state = match &dialled {
         Ok(link) if link.listener.key == local.key.public() => PeerState::Own,
         Ok(link) => link
             .listener
@@ -45,7 +51,8 @@ pub async fn probe(local: &Local, address: &Address) -> PeerState {
             .map_or(PeerState::Waiting, PeerState::Member),
         Err(DialError::Standby(_)) => PeerState::Standby,
         Err(error) => PeerState::Unknown(error.to_string()),
-    }
+    };
+    (state, dialled.ok())
 }
 
 /// Returns whether any program accepts a connection at `address`. Blocks for some seconds if the host is silent.
@@ -56,7 +63,7 @@ pub fn is_listening(address: &Address) -> bool {
 }
 
 /// Creates an identity that no port serves, so that no leader can admit it.
-pub(crate) fn throwaway_identity(access: &PeerAccess, spec: &MemberSpec) -> Result<Local, Failure> {
+pub fn throwaway_identity(access: &PeerAccess, spec: &MemberSpec) -> Result<Local, Failure> {
     Ok(Local {
         cluster: None,
         id: draw_member()?,

@@ -4,6 +4,15 @@ use std::net::IpAddr;
 
 use oxetcd_base::cluster::{Address, Member, Refusal, peer_address};
 use oxetcd_replication::transport::{Local, Purpose, dial};
+use oxetcd_system::net::names;
+
+/// Returns the entries of `peers` that are a proof, because each stands for one host. A name that several hosts share is
+/// none, even while it has only one of them.
+pub(super) async fn list_single_hosts(peers: &[Address]) -> Vec<Address> {
+    let mut hosts = names::resolve(peers).await;
+    hosts.retain(|host| host.ip.is_none() && (peers.len() > 1 || !host.is_name()));
+    hosts
+}
 
 /// Checks that `joiner` is the host at one of the `listed` addresses, and returns that address.
 ///

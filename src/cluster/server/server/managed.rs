@@ -68,6 +68,7 @@ impl ManagedTls {
             .chain(["localhost", "127.0.0.1", "::1"].map(String::from))
             .chain(extra_addresses.map(|address| address.host))
             .chain(hostname())
+            .chain(config.list_peer_names())
             .chain(config.allowed_hosts.iter().cloned());
 
         let roles = config.managed.roles_file.as_deref().map(read_roles);

@@ -106,10 +106,10 @@ pub(super) fn measure(
         quota_bytes: config.quota_bytes,
         data_dir: config.data_dir.clone(),
         started: Timestamp::now(),
-        listed_size: config
-            .cluster_size
-            .unwrap_or(0)
-            .min(config.peers.len() as u64),
+        listed_size: match config.cluster_size {
+            Some(size) if config.has_shared_name() => size,
+            size => size.unwrap_or(0).min(config.peers.len() as u64),
+        },
         ..ServerMetrics::default()
     })
 }

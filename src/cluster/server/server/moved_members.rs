@@ -16,7 +16,7 @@ use oxetcd_replication::consensus::Handle;
 use oxetcd_replication::transport::{Inbox, Local, Purpose, Report, dial};
 use oxetcd_system::config::MemberConfig;
 use oxetcd_system::host::Failure;
-use oxetcd_system::net::staggered_race;
+use oxetcd_system::net::{names, staggered_race};
 
 /// The interval between searches for members whose address has changed. Searches run only while
 /// there is no leader. The interval is long enough for a normal election to finish.
@@ -91,7 +91,7 @@ impl Search {
     }
 
     async fn list_addresses(&self) -> Vec<Address> {
-        let mut addresses = self.peers.clone();
+        let mut addresses = names::resolve(&self.peers).await;
         if let Some(tokens) = &self.tokens {
             match tokens.list_others(&self.spec).await {
                 Ok(others) => addresses.extend(others.into_iter().map(|other| other.address)),

@@ -4,6 +4,7 @@
 //! If this member is alone and holds no client data yet, it may also give up its cluster, so
 //! that the host can join the other one.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,6 +26,7 @@ use oxetcd_replication::transport::{
 use oxetcd_replication::wal::{DataDir, Founding};
 use oxetcd_system::config::MemberConfig;
 use oxetcd_system::host::Failure;
+use oxetcd_system::net::names;
 
 use crate::http::ServerMetrics;
 
@@ -81,17 +83,29 @@ impl OtherClusters {
     }
 
     async fn run(self) -> String {
-        let dialling = async {
-            let known = [self.config.peers.clone(), self.list_registered().await].concat();
-            let addresses = self.spec.list_others([], &known);
-            join_all(addresses.iter().map(|address| self.watch_address(address))).await;
-            std::future::pending().await
-        };
-
         tokio::select! {
-            reason = dialling => reason,
+            never = self.watch_peers() => match never {},
             Some(reason) = self.watch_callers() => reason,
             Some(reason) = self.watch_rivals() => reason,
+        }
+    }
+
+    /// Runs [`Self::watch_address`] for each host that the configured peers stand for at the time.
+    async fn watch_peers(&self) -> Infallible {
+        let known = [self.config.peers.clone(), self.list_registered().await].concat();
+        let known = self.spec.list_others([], &known);
+        let mut hosts = names::resolve(&known).await;
+
+        loop {
+            let others = self.spec.list_others([], &hosts);
+            let dialling = async {
+                join_all(others.iter().map(|address| self.watch_address(address))).await;
+                std::future::pending().await
+            };
+            hosts = tokio::select! {
+                never = dialling => never,
+                changed = wait_for_other_hosts(&known, &hosts) => changed,
+            };
         }
     }
 
@@ -181,8 +195,9 @@ impl OtherClusters {
             }
 
             warn!(
-                "two clusters: this member belongs to {ours}, but its peer {address} belongs to {theirs}; keep one, and \
-                 run etcdctl recover --join on the hosts of the other"
+                "two clusters: this member belongs to {ours}, but its peer {} belongs to {theirs}; keep one, and \
+                 run etcdctl recover --join on the hosts of the other",
+                address.to_numeric()
             );
             self.follow_foreign_peer(address, theirs).await;
             return Duration::ZERO;
@@ -196,7 +211,9 @@ impl OtherClusters {
         let next_warning = Instant::now() + WARNING_INTERVAL;
         while Instant::now() < next_warning {
             let is_foreign = probe(&self.local, address).await == PeerState::Member(theirs);
-            self.metrics.foreign_peers.record(address, is_foreign);
+            self.metrics
+                .foreign_peers
+                .record(&address.to_numeric(), is_foreign);
             if !is_foreign {
                 return;
             }
@@ -207,15 +224,17 @@ impl OtherClusters {
     /// Watches for connections from another cluster that expects a member at this address. They
     /// arrive if a reinstalled member has founded a new cluster while all its peers were down.
     ///
-    /// Returns the reason if this host should join the other cluster. Acts only while
-    /// this cluster has one member.
+    /// Returns the reason if this host should join the other cluster. It does so only while
+    /// this cluster has one member. A larger cluster reports the caller if it was founded from a shared name, which may
+    /// have omitted the caller's cluster.
     async fn watch_callers(&self) -> Option<String> {
         let mut callers = self.access.port.foreign_members();
         loop {
             callers.changed().await.ok()?;
             let caller = callers.borrow_and_update().clone()?;
             let is_alone = self.handle.applied().store.members().count() == 1;
-            if !is_alone || Some(caller.cluster) == self.local.cluster {
+            let may_be_second = is_alone || self.config.has_shared_name();
+            if !may_be_second || Some(caller.cluster) == self.local.cluster {
                 continue;
             }
 
@@ -288,5 +307,20 @@ impl OtherClusters {
             && self.founding == Some(Founding::Alone)
             && listen_time(config).is_some()
             && can_authenticate(config, &self.access)
+    }
+}
+
+/// Waits until `peers` stands for other hosts than `known`, and returns them.
+async fn wait_for_other_hosts(peers: &[Address], known: &[Address]) -> Vec<Address> {
+    if !peers.iter().any(Address::is_name) {
+        return std::future::pending().await;
+    }
+
+    loop {
+        sleep(RECHECK_INTERVAL).await;
+        let hosts = names::resolve(peers).await;
+        if hosts != known {
+            return hosts;
+        }
     }
 }

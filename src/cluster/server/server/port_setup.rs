@@ -153,6 +153,7 @@ pub(super) fn connection_policy(
     let own = [&config.client.advertised, &config.peer.advertised].map(|own| own.host.clone());
     let v3 = config.v3.as_ref().map(|v3| v3.advertised.host.clone());
     let names = own.into_iter().chain(v3).chain(hostname());
+    let names = names.chain(config.list_peer_names());
 
     ConnectionPolicy {
         cors: Cors::new(config.cors.clone()),

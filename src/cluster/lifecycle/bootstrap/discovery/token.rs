@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use form_urlencoded::Serializer;
+use futures_util::future::join_all;
 use hyper::Method;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use tokio::time::Instant;
@@ -99,6 +100,10 @@ pub enum Claim {
 /// The registration of another member with the same token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Registration {
+    /// The member's name.
+    name: String,
+    /// The value, which is the member's peer URL.
+    url: String,
     /// The member's peer address.
     pub address: Address,
     /// The time since it was written or renewed.
@@ -264,23 +269,77 @@ impl TokenDirectory {
     ///
     /// `TokenError`.
     pub async fn list_others(&self, spec: &MemberSpec) -> Result<Vec<Registration>, TokenError> {
+        let mut listed = self.list_all().await?;
+        listed.retain(|other| other.name != spec.name && !spec.is_at(&other.address));
+        Ok(listed)
+    }
+
+    /// Lists all registrations.
+    ///
+    /// # Errors
+    ///
+    /// `TokenError`.
+    pub async fn list_all(&self) -> Result<Vec<Registration>, TokenError> {
         let query = "?consistent=true&recursive=true&sorted=false";
         let directory = self.read(query).await?.unwrap_or_default();
-        let mut others = Vec::new();
+        let mut listed = Vec::new();
         for node in directory.nodes {
             let name = node.key.rsplit('/').next().unwrap_or_default();
-            if name == spec.name || name.starts_with('_') {
+            if name.starts_with('_') {
                 continue;
             }
             match parse_registration(&node) {
-                Some(other) if spec.is_at(&other.address) => {}
-                Some(other) => others.push(other),
+                Some(entry) => listed.push(entry),
                 None => {
                     warn!(url = %self.url.to_redacted(), name, "registration without a valid peer URL ignored")
                 }
             }
         }
-        Ok(others)
+        Ok(listed)
+    }
+
+    /// Lists the registrations, after registering the member of `own` again if the service has lost it.
+    ///
+    /// # Errors
+    ///
+    /// `TokenError`.
+    pub async fn list_repaired(&self, own: &MemberSpec) -> Result<Vec<Registration>, TokenError> {
+        let listed = self.list_all().await?;
+        if listed.iter().any(|entry| entry.name == own.name) {
+            return Ok(listed);
+        }
+
+        self.register(own).await?;
+        info!(url = %self.url.to_redacted(), "registered with the discovery service again");
+        self.list_all().await
+    }
+
+    /// Removes the registrations of hosts that are gone: they are not at one of the `members`, have had the time to start,
+    /// and do not respond. A standby that was only cut off registers again.
+    pub async fn remove_gone(&self, listed: &[Registration], members: &[Address]) {
+        let is_candidate = |entry: &&Registration| {
+            let is_member = members
+                .iter()
+                .any(|member| member.is_same_endpoint(&entry.address));
+            !is_member && entry.age >= STARTING_MAX
+        };
+        let removals = listed.iter().filter(is_candidate).map(async |entry| {
+            if is_running(&entry.address, &entry.name).await {
+                return;
+            }
+
+            // Compare the value, because a new host may have taken the name meanwhile.
+            let url = utf8_percent_encode(&entry.url, NON_ALPHANUMERIC);
+            let request = Request {
+                method: Method::DELETE,
+                timeout: Some(ANSWER_TIMEOUT),
+                ..Request::page(&format!("{}?prevValue={url}", self.path_of(&entry.name)))
+            };
+            if self.client.send(&request).await.is_ok_and(|answer| answer.is_success()) {
+                info!(name = entry.name, address = %entry.address, "registration of a host that is gone removed");
+            }
+        });
+        join_all(removals).await;
     }
 
     /// Returns whether a host has claimed the token, in order to found its cluster.
@@ -445,6 +504,8 @@ fn parse_registration(node: &Node) -> Option<Registration> {
     // Without a time to live no member renews it: it counts as old.
     let age = TTL_SECONDS.saturating_sub(left.unwrap_or(0));
     Some(Registration {
+        name: node.key.rsplit('/').next()?.to_owned(),
+        url: node.value.clone()?,
         address,
         age: Duration::from_secs(age),
     })

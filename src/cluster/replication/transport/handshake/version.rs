@@ -1,6 +1,7 @@
 //! The highest cluster version that a host supports, and the refusal of a host that is too old.
 //!
-//! The version follows the verdict of an address check. A program of version 1 closes the link instead.
+//! The version follows the verdict of an address check. A program of version 1 closes the link instead. A host that waits to
+//! found a cluster then sends the digest of the addresses that it sees.
 
 use std::time::Duration;
 
@@ -29,7 +30,7 @@ pub async fn ask_version(
     expected: (MemberId, PublicKey),
     address: &Address,
 ) -> Result<ClusterVersion, DialError> {
-    let link = dial(local, Some(expected), address, Purpose::AddressCheck).await?;
+    let mut link = dial(local, Some(expected), address, Purpose::AddressCheck).await?;
     let name = link.listener.name.clone();
 
     let supported = link.supported_version().await?;
@@ -47,8 +48,17 @@ pub(in crate::transport) fn put_supported(out: &mut BytesMut) -> Result<(), TooL
 }
 
 impl Link {
+    /// Reads the digest of the addresses with which the listener of an address check is ready to found a cluster. Returns
+    /// `None` if it sends none.
+    pub async fn read_view(mut self) -> Option<u64> {
+        self.supported_version().await.ok()?;
+        let frame = self.stream.next(TIMEOUT).await.ok()?;
+        let digest = frame.body.first_chunk()?;
+        (frame.kind == Kind::Answer).then_some(u64::from_le_bytes(*digest))
+    }
+
     /// Reads the version that the listener of an address check supports.
-    async fn supported_version(mut self) -> Result<ClusterVersion, Failure> {
+    async fn supported_version(&mut self) -> Result<ClusterVersion, Failure> {
         let frame = match self.stream.next(TIMEOUT).await {
             Err(Ended::Closed) => return Ok(ClusterVersion::V1),
             frame => frame?,

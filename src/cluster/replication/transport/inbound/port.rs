@@ -19,6 +19,7 @@ use crate::transport::handshake::caller::{Caller, HELLO_TIMEOUT, NoCaller};
 use crate::transport::handshake::hello::Hello;
 use crate::transport::handshake::refusal::Refusal;
 use crate::transport::timeouts::scaled;
+use crate::transport::wire::kind::Kind;
 use crate::transport::{Local, Purpose};
 
 /// A caller that claims to be a member of a cluster to which this host does not belong. The claim is not verified.
@@ -73,6 +74,8 @@ struct Dispatch {
     role: Role,
     /// The identity with which the host asks to join a cluster: the leader checks that it responds at its address.
     joining: Option<Arc<Local>>,
+    /// The digest of the addresses with which the host is ready to found a cluster.
+    view: Option<u64>,
 }
 
 #[derive(Clone)]
@@ -99,6 +102,7 @@ impl PeerPort {
             dispatch: RwLock::new(Dispatch {
                 role: Role::Starting,
                 joining: None,
+                view: None,
             }),
             joining: Notify::new(),
             foreign: watch::Sender::new(None),
@@ -115,6 +119,11 @@ impl PeerPort {
     pub fn join_as(&self, local: Local) {
         self.change(|dispatch| dispatch.joining = Some(Arc::new(local)));
         self.open();
+    }
+
+    /// Tells later address checks the digest of the addresses with which this host is ready to found a cluster.
+    pub fn show_view(&self, view: Option<u64>) {
+        self.change(|dispatch| dispatch.view = view);
     }
 
     /// Asks the server to open the port before this host is a member.
@@ -138,6 +147,7 @@ impl PeerPort {
             *dispatch = Dispatch {
                 role: Role::Standby(leader),
                 joining: None,
+                view: None,
             };
         });
     }
@@ -148,6 +158,7 @@ impl PeerPort {
             *dispatch = Dispatch {
                 role: Role::Member(listener),
                 joining: None,
+                view: None,
             };
         });
     }
@@ -188,9 +199,10 @@ impl PeerPort {
             let responded = match dispatch {
                 Dispatch {
                     joining: Some(joining),
+                    view,
                     ..
                 } if caller.hello.purpose == Purpose::AddressCheck => {
-                    handle_address_check(caller, &joining).await
+                    handle_address_check(caller, &joining, view).await
                 }
                 Dispatch {
                     role: Role::Member(listener),
@@ -241,14 +253,22 @@ pub fn reset_port(port: &PeerPort) {
         *dispatch = Dispatch {
             role: Role::Starting,
             joining: None,
+            view: None,
         };
     });
 }
 
-/// Responds to an address check with the identity `local`.
-async fn handle_address_check(mut caller: Caller, local: &Local) -> Result<(), Refusal> {
+/// Responds to an address check with the identity `local`, and with its `view` if it has one.
+async fn handle_address_check(
+    mut caller: Caller,
+    local: &Local,
+    view: Option<u64>,
+) -> Result<(), Refusal> {
     // The caller may have disconnected.
     let _ = caller.accept(local).await;
+    if let Some(view) = view {
+        let _ = caller.stream.send(Kind::Answer, &view.to_le_bytes()).await;
+    }
     let _ = caller.stream.shut_down().await;
     Ok(())
 }

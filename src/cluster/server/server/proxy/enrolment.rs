@@ -33,7 +33,7 @@ use oxetcd_system::host::log_limit::RepeatFilter;
 use oxetcd_system::net::http::Connection;
 use oxetcd_system::net::managed::{Ca, HostKey};
 use oxetcd_system::net::tls::{self, Connector};
-use oxetcd_system::net::{ConnectError, ConnectOptions, ProxyRule};
+use oxetcd_system::net::{ConnectError, ConnectOptions, ProxyRule, names};
 
 use super::tracker::list_registered;
 use crate::http::proxy::{Route, Upstream};
@@ -243,19 +243,30 @@ impl Enrolment {
         // as a member, because it would time out too.
         let is_stalled = |member| upstream.dialer.is_stalled(member);
         let is_stall = !members.is_empty() && members.iter().all(is_stalled);
-        let peers = self.peers.iter().filter(|peer| {
-            let is_known_host = members.iter().any(|member| member.host == peer.host);
-            !(is_stall && is_known_host)
-        });
-        let known = members.iter().chain(peers).cloned().collect();
+        let is_worth_asking = |peer: &Address| {
+            let host = peer.to_numeric().host;
+            !is_stall
+                || members
+                    .iter()
+                    .all(|member| member.to_numeric().host != host)
+        };
 
         let mut reasons = Vec::new();
-        let mut verdict = self.ask_any(upstream, known, &mut reasons).await;
+        let mut verdict = self.ask_any(upstream, members.clone(), &mut reasons).await;
+        if verdict.is_none() {
+            let mut peers = names::resolve(&self.peers).await;
+            peers.retain(is_worth_asking);
+            if peers.iter().any(|peer| peer.ip.is_some()) {
+                names::sort_by_reach(&mut peers).await;
+            }
+            verdict = self.ask_any(upstream, peers, &mut reasons).await;
+        }
         if let (None, Some(tokens)) = (&verdict, &self.discovery) {
-            let registered = list_registered(tokens).await.unwrap_or_else(|error| {
+            let mut registered = list_registered(tokens).await.unwrap_or_else(|error| {
                 reasons.push((tokens.url().service.clone(), error));
                 Vec::new()
             });
+            names::sort_by_reach(&mut registered).await;
             verdict = self.ask_any(upstream, registered, &mut reasons).await;
         }
         let Some(mut verdict) = verdict else {
@@ -420,7 +431,7 @@ fn describe_failures(failures: &[(Address, io::Error)]) -> String {
     let mut advice = "";
     for (address, error) in failures {
         let group = groups.entry(error.to_string()).or_default();
-        group.insert(address.to_string());
+        group.insert(address.to_numeric().to_string());
         let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
         if matches!(cause, Some(ConnectError::Tls(..))) {
             advice = "; do the members run with -tls managed?";

@@ -42,7 +42,7 @@ impl Placement {
     /// order.
     pub(super) fn make_route(&self, member: &Polled) -> Route {
         let mut members = member.listed.clone();
-        members.retain(|other| *other != member.address);
+        members.retain(|other| *other != member.address.to_numeric());
         members.sort_by_cached_key(|other| self.rank(other));
         members.insert(0, member.address.clone());
 

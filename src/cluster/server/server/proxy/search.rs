@@ -86,7 +86,9 @@ impl<'a> Search<'a> {
                 }
             }
 
-            let (found, address) = if self.has_reached_member() {
+            // A new worker has no cluster yet, so each member counts as foreign to it.
+            let has_first_cluster = poller.route.cluster.is_empty() && !self.foreign.is_empty();
+            let (found, address) = if self.has_reached_member() || has_first_cluster {
                 timeout(STRAGGLER_WAIT, pending.next()).await.ok()??
             } else {
                 pending.next().await?
@@ -135,7 +137,7 @@ impl<'a> Search<'a> {
     /// Chooses a fallback member after the search has found no healthy one. Prefers an unhealthy
     /// member of this worker's cluster to a member of another cluster.
     ///
-    /// `is_pinned` says whether the worker has reached its own cluster since startup.
+    /// `is_pinned` says whether the worker keeps to its own cluster.
     pub(super) async fn settle(mut self, is_pinned: bool) -> Result<Polled, NoRoute> {
         if let Some(member) = self.unhealthy {
             return Ok(member);

@@ -14,13 +14,14 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-use oxetcd_base::cluster::{Address, ClusterId, Member, MemberSpec};
+use oxetcd_base::cluster::{Address, ClusterId, Member};
 use oxetcd_base::util::backoff::jitter;
 use oxetcd_lifecycle::bootstrap::TokenDirectory;
 use oxetcd_replication::wal::{DataDir, Note};
 use oxetcd_system::config::MemberConfig;
 use oxetcd_system::host::Failure;
 use oxetcd_system::net::liveness::Freshness;
+use oxetcd_system::net::names;
 use oxetcd_system::net::tls::Connector;
 
 use super::placement::Placement;
@@ -294,7 +295,7 @@ impl Tracker {
 
         match (&new.fault, new.members.first()) {
             (None, Some(member)) => {
-                info!(%member, cluster = new.cluster, members = new.members.len(), "forwarding")
+                info!(member = %member.to_numeric(), cluster = new.cluster, members = new.members.len(), "forwarding")
             }
             (reason, _) if self.leader.is_some() => {
                 warn!(reason, "standby cannot forward v3 calls")
@@ -439,8 +440,11 @@ impl Tracker {
             // A known member is still running, so skip the `-peers` addresses until their next poll
             // is due. These polls are rate-limited because each opens new connections.
             None if members_exist && !asks_peers => return search.settle(self.is_pinned).await,
-            None => self.peers.clone(),
+            None => names::resolve(&self.peers).await,
         };
+        // A name that omits the members can lead to a second cluster, so a restart is no reason to accept one there.
+        let has_shared_name = peers.iter().any(|peer| peer.ip.is_some());
+        let is_pinned = self.is_pinned || has_shared_name && !poller.route.cluster.is_empty();
         if let Some(member) = search.ask(peers).await {
             return Ok(member);
         }
@@ -461,14 +465,18 @@ impl Tracker {
                     .push((tokens.url().service.clone(), error.to_string())),
             }
         }
-        search.settle(self.is_pinned).await
+        search.settle(is_pinned).await
     }
 
     fn record(&mut self, route: &Route) {
         let Some(directory) = &self.directory else {
             return;
         };
-        let mut urls: Vec<String> = route.members.iter().map(Address::url).collect();
+        let mut urls: Vec<String> = route
+            .members
+            .iter()
+            .map(|member| member.to_numeric().url())
+            .collect();
         urls.sort();
         let record = json!({"proxy": RECORD_VERSION, "sources": self.sources, "cluster": route.cluster, "clientURLs": urls});
         if record != self.recorded {
@@ -483,12 +491,7 @@ impl Tracker {
 
 /// Returns the peer addresses of the hosts that have registered with the discovery service.
 pub(super) async fn list_registered(tokens: &TokenDirectory) -> io::Result<Vec<Address>> {
-    let nobody = MemberSpec {
-        name: String::new(),
-        client_url: String::new(),
-        peer_url: String::new(),
-    };
-    let others = tokens.list_others(&nobody).await;
+    let others = tokens.list_all().await;
     let others = others.map_err(|error| io::Error::other(error.to_string()))?;
     Ok(others.into_iter().map(|one| one.address).collect())
 }

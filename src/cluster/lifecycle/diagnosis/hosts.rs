@@ -62,6 +62,9 @@ pub fn to_finding(host: &Host, problem: &Problem) -> Finding {
         Check::Client => String::from(
             "stop that client, or enrol it: etcdctl host add, or for a site's client etcdctl site login --accept-client NAME",
         ),
+        Check::Peers => format!(
+            "list the present members in that name or discovery URL, or correct peers on {name} and in the user-data of new hosts"
+        ),
         Check::Report if host.state == Presence::Unknown => format!("upgrade {name}"),
         Check::Lock | Check::Report => format!("see {}", format_host_command("show", name)),
     };

@@ -93,6 +93,8 @@ pub struct MemberDescription {
     pub name: String,
     /// Its client URL.
     pub client_url: String,
+    /// The one name by which all members find each other, if they have one. It outlasts their addresses.
+    pub shared_name: Option<String>,
     /// Connects to members whose URL is `https`.
     pub tls: Connector,
     /// When it started.

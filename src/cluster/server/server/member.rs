@@ -43,6 +43,7 @@ use super::moved_members::Search;
 use super::other_clusters::OtherClusters;
 use super::port_setup::connection_policy;
 use super::reporting::keep_statuses;
+use super::stale_peers::{Host, Peer, StalePeers};
 use crate::http::{ApiState, Endpoint, MemberDescription, PeerPages, Port, ServerMetrics};
 use crate::service::Service;
 
@@ -184,6 +185,14 @@ impl Member {
         tasks.spawn(record_members(known.clone(), disk.clone(), cluster));
         tasks.spawn(reports.clone().follow());
         if let Some(reporter) = reporter {
+            let own = Peer {
+                spec: member.clone().into(),
+                cluster,
+                access: access.clone(),
+            };
+            if let Some(check) = StalePeers::new(config, Host::Member(own, handle.clone()))? {
+                tasks.spawn(check.run(reporter.clone()));
+            }
             tasks.spawn(keep_statuses(reporter, disk.clone()));
         }
         let path = directory.path().to_path_buf();
@@ -600,7 +609,14 @@ fn describe(
     tls: Connector,
     traffic: Arc<Stats>,
 ) -> MemberDescription {
+    let is_one_name =
+        config.has_shared_name() && config.cluster_size.is_some() && config.peers.len() == 1;
     MemberDescription {
+        shared_name: if is_one_name {
+            config.list_peer_names().next()
+        } else {
+            None
+        },
         id: member.id,
         cluster,
         name: member.name.clone(),

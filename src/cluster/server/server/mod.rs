@@ -31,6 +31,7 @@ mod program;
 mod proxy;
 mod rejoin;
 mod reporting;
+mod stale_peers;
 pub(crate) mod standby;
 mod tls;
 mod unix_socket;
@@ -39,6 +40,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::{join, join_all};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tracing::{info, warn};
@@ -64,6 +66,7 @@ use member::{Member, MemberEvent};
 use port_setup::{connection_policy, log_addresses, reserve_ports, warn_if_closed};
 pub(crate) use ports::Port;
 pub use program::main;
+use stale_peers::{Host, Peer, StalePeers};
 use standby::Standby;
 pub(crate) use tls::Tls;
 
@@ -509,6 +512,11 @@ impl Server {
         self.reporter
             .identify(&prepared.spec.name, report::Role::Standby);
         let mut ended = stopped.clone();
+        let own = Peer {
+            spec: prepared.spec.clone(),
+            cluster: prepared.members.cluster,
+            access: self.tls.access.clone(),
+        };
         let standby = Standby::new(
             prepared,
             connection_policy(&self.config, &self.metrics, stopped),
@@ -519,11 +527,13 @@ impl Server {
 
         let reporter = self.reporter.clone();
         let tls = self.tls.access.pages.clone();
+        let check = StalePeers::new(&self.config, Host::Standby(own, standby.leader()))?;
+        let checking = join_all(check.map(|check| check.run(reporter.clone())));
         let reporting = reporting::report_as_standby(reporter, tls, standby.leader());
         tokio::spawn(async move {
             tokio::select! {
                 _ = ended.wait_for(|&stop| stop) => {}
-                () = reporting => {}
+                _ = join(reporting, checking) => {}
             }
         });
 

@@ -68,6 +68,7 @@ pub(super) fn open(config: &MemberConfig, tls: &Tls, role: Role) -> Arc<Reporter
         is_starting: true,
         is_powering_off: false,
         certificate_expiry: None,
+        stale_peers: None,
         refusal: None,
         refused: Vec::new(),
         items: Items::default(),

@@ -319,6 +319,9 @@ pub struct Report {
     pub is_powering_off: bool,
     /// The earliest expiry among the host's certificates, in seconds since 1970.
     pub certificate_expiry: Option<i64>,
+    /// The reason why this host's `-peers` or discovery URL would not lead a new host to the cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stale_peers: Option<String>,
     /// The reason why this member last refused the report of another host. Omitted if that refusal
     /// is older than `SILENCE`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -585,6 +588,8 @@ impl Report {
         for text in optional.chain(&mut self.refusal).chain([&mut self.version]) {
             clean(text, NAME_BYTES_MAX);
         }
+
+        clean_all(&mut self.stale_peers, DETAIL_BYTES_MAX);
 
         self.refused.truncate(if self.role == Role::Member {
             REFUSED_MAX

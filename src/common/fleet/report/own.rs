@@ -145,6 +145,11 @@ impl Reporter {
         self.state().refusal = Some((Instant::now(), reason));
     }
 
+    /// Sets or clears the reason why this host's options would not lead a new host to the cluster.
+    pub fn set_stale_peers(&self, reason: Option<String>) {
+        self.state().report.stale_peers = reason;
+    }
+
     /// Adds `host` to the refused hosts that this member's report lists, or removes the entry if
     /// `host` is `None`. Entries are keyed by `id`, because host names need not be unique.
     pub fn set_refused(&self, id: u64, host: Option<RefusedHost>) {

@@ -30,6 +30,7 @@ fn report(name: &str, items: Items) -> Report {
         is_starting: false,
         is_powering_off: false,
         certificate_expiry: None,
+        stale_peers: None,
         refusal: None,
         instance: None,
         machine: None,

@@ -152,6 +152,8 @@ pub enum Check {
     Enrolment,
     /// A member refuses a client's certificate.
     Client,
+    /// The host's `-peers` or discovery URL does not lead to the cluster.
+    Peers,
     /// A problem with the host's report itself. Unknown categories from a newer release are also
     /// decoded as this variant.
     #[serde(other)]
@@ -234,6 +236,7 @@ impl Check {
             Self::Name => "name",
             Self::Enrolment => "enrolment",
             Self::Client => "client",
+            Self::Peers => "peers",
             Self::Report => "report",
         }
     }
@@ -344,6 +347,11 @@ impl Host {
         if age < SILENCE {
             for host in &report.refused {
                 self.add_refused(host);
+            }
+            if let Some(reason) = &report.stale_peers {
+                let text =
+                    format!("a new host with its options would not find the cluster: {reason}");
+                self.add_problem(Level::Problem, Check::Peers, text);
             }
         }
         if entry.is_contested(now) {

@@ -1,6 +1,6 @@
 //! `/v2/enrolment`, `/v2/hosts`, `/v2/ca` and `/v2/tokens`: the hosts of managed TLS.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use hyper::body::Incoming;
 use hyper::{Method, Request};
@@ -8,6 +8,7 @@ use tracing::info;
 
 use oxetcd_base::access::Author;
 use oxetcd_base::access::hosts::{HostChange, HostRefusal, Hosts, KeyId};
+use oxetcd_base::cluster::Address;
 use oxetcd_base::cluster::join_token::{P256Key, ShortId};
 use oxetcd_base::cluster::secret::SECRETS_MAX;
 use oxetcd_fleet::report::view::Presence;
@@ -233,9 +234,21 @@ async fn add_client(api: &ApiState, name: &str, body: &[u8]) -> Result<Reply, Ho
             "expected a JSON object with role, and a P-256 public key in hex as key; ttl is in seconds",
         ));
     };
-    let issued = api.service.add_client(name, role.clone(), key, ttl).await?;
+    let mut issued = api.service.add_client(name, role.clone(), key, ttl).await?;
     info!(name, role, ttl, "client enrolled");
+
+    if let Some(shared) = &api.member.shared_name {
+        issued.endpoints = replace_hosts(&issued.endpoints, shared);
+        issued.v3_endpoints = replace_hosts(&issued.v3_endpoints, shared);
+    }
     Ok(reply::json_line(&issued))
+}
+
+/// Returns one URL with the host `name` for each port of `urls`.
+fn replace_hosts(urls: &[String], name: &str) -> Vec<String> {
+    let addresses = urls.iter().flat_map(|url| Address::parse(url));
+    let renamed = addresses.map(|old| Address::new(name.to_owned(), old.port, old.tls).url());
+    Vec::from_iter(BTreeSet::from_iter(renamed))
 }
 
 fn export_cas(api: &ApiState) -> Result<Reply, HostError> {

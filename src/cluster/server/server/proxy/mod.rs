@@ -27,10 +27,12 @@ use oxetcd_system::limits;
 use super::exposure::warn_of_public_ports;
 use super::port_setup::connection_policy;
 use super::reporting::{self, WorkerReports};
+use super::stale_peers::{Host, StalePeers};
 use super::{Port, Tls, monitoring, unix_socket};
 use crate::http::proxy::{ProxyApi, ProxyRenewals, Route, Upstream};
 use crate::http::{self, Endpoint, Protocols};
 use enrolment::Enrolment;
+pub(super) use poll::leads_to_cluster;
 pub(super) use tracker::Tracker;
 
 /// A running worker (a "proxy" in etcd's terms), which forwards its clients' requests to the
@@ -94,7 +96,7 @@ impl Proxy {
             reporter.identify(enrolment.name(), Role::Worker);
         }
         client.options.reporter = Some(reporter.clone());
-        let reports = WorkerReports::new(reporter);
+        let reports = WorkerReports::new(reporter.clone());
         tracker.reports = Some(reports.clone());
 
         let (stop, stopped) = watch::channel(false);
@@ -133,6 +135,9 @@ impl Proxy {
         warn_of_public_ports(&config, None);
 
         let mut tasks = JoinSet::from_iter([tracker.run()]);
+        if let Some(check) = StalePeers::new(&config, Host::Worker(api.upstream.clone()))? {
+            tasks.spawn(check.run(reporter));
+        }
         tasks.spawn(witness::run(reports.clone(), api.upstream.clone()));
         tasks.spawn(reports.clone().run(api.upstream.clone()));
         if let Some(enrolment) = enrolment {

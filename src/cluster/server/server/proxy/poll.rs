@@ -8,6 +8,7 @@ use bytes::Bytes;
 use hyper::Response;
 use hyper::header::{AsHeaderName, HeaderValue};
 use serde_json::Value;
+use tokio::time::timeout;
 
 use oxetcd_base::cluster::Address;
 use oxetcd_fleet::contact::{MemberPort, WITNESS_HEADER};
@@ -144,6 +145,26 @@ impl Poller<'_> {
         let mut connection = self.upstream.dialer.connect(address).await.ok()?;
         let response = connection.get("/v2/keys/_etcd/config").await.ok()?;
         read_number(&response, "x-etcd-index")
+    }
+}
+
+/// Returns whether a new worker would find this worker's cluster at `address`.
+pub(in crate::server) async fn leads_to_cluster(upstream: &Upstream, address: &Address) -> bool {
+    let route = upstream.route.borrow().clone();
+    let poller = Poller {
+        upstream,
+        route: &route,
+        last: None,
+        reports: None,
+    };
+
+    let polling = poller.poll(address, Freshness::Recent);
+    match timeout(upstream.time_limit * 2, polling).await {
+        Ok(Ok(Found::Member(member))) => member.cluster == route.cluster,
+        Ok(Ok(Found::Referral(members))) => {
+            members.iter().any(|member| route.members.contains(member))
+        }
+        Ok(Err(_)) | Err(_) => false,
     }
 }
 

@@ -4,8 +4,10 @@
 //! numbers is not enough, because a second restore of the same backup would reuse the numbers of
 //! the first. The new numbers are therefore derived from the wall clock.
 
+use bytes::Bytes;
+
 use super::mvcc::Revision;
-use super::{ClusterTime, Error, History, Path, Store, WallTime};
+use super::{Action, ClusterTime, Error, History, Path, Store, WallTime};
 use crate::migrate::Rule;
 use crate::tree::reserved::{DROPPED_MEMBERS, RECOVERED};
 
@@ -90,17 +92,17 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// A client of an earlier release has created a directory in the place of that record.
+    /// The store refuses the write.
     pub fn mark_recovery(&mut self) -> Result<(), Error> {
         let reading = self.clock.as_nanos().to_string();
-        self.write(&to_recovered_path(), reading.into()).map(drop)
+        self.write_record(&to_recovered_path(), reading.into())
     }
 
     /// Records that a restore or recovery has dropped the member `name`, so that the leader forgets it as a host.
     ///
     /// # Errors
     ///
-    /// A client of an earlier release has created a key in the place of that record's directory.
+    /// The name is not valid as a key, or the store refuses the write.
     pub fn mark_dropped_member(&mut self, name: &str) -> Result<(), Error> {
         if !self.records.has_host(name) {
             return Ok(());
@@ -108,7 +110,20 @@ impl Store {
 
         let path = Path::parse(DROPPED_MEMBERS).and_then(|directory| directory.child(name));
         let path = path.map_err(|error| self.bad_name(error))?;
-        self.write(&path, bytes::Bytes::new()).map(drop)
+        self.write_record(&path, Bytes::new())
+    }
+
+    /// Writes a reserved key, and removes what a client of an earlier release may have put in its way.
+    fn write_record(&mut self, path: &Path, value: Bytes) -> Result<(), Error> {
+        let obstacle = path.ancestors_and_self().find_map(|at| {
+            let node = self.tree.get(&at)?;
+            let needs_directory = at != *path;
+            (node.is_directory() != needs_directory).then(|| (at.clone(), node.clone()))
+        });
+        if let Some((at, node)) = obstacle {
+            self.remove_node(Action::Delete, &at, &node);
+        }
+        self.write(path, value).map(drop)
     }
 
     /// Returns the cluster time at which the cluster started after its last restore or recovery.
@@ -293,6 +308,16 @@ mod tests {
         assert_eq!(skip(NOW), 2_000);
         assert_eq!(skip(NOW + 300 * SECOND), 302_000);
         assert!(skip(NOW - SECOND) > SKIPPED);
+    }
+
+    #[test]
+    fn a_recovery_is_marked_in_the_place_of_a_directory() {
+        let mut store = Store::new(Default::default()).at_latest_version();
+        let below = to_recovered_path().child("old").expect("a name");
+        store.write(&below, Bytes::new()).expect("written");
+
+        assert_eq!(store.mark_recovery(), Ok(()));
+        assert_eq!(store.find_recovery_time(), Some(ClusterTime::ZERO));
     }
 
     #[test]

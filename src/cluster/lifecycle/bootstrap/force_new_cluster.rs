@@ -348,16 +348,13 @@ fn replace_members(store: &mut Store, member: &Member) -> Result<Vec<String>, Fa
         applied.map_err(|error| Failure::Other(error.to_string()))?;
     }
     store.drop_permits();
-    if let Err(error) = store.mark_recovery() {
-        warn!(%error, "locks do not wait for the holders that the recovered data lacks");
-    }
+    let failed = |error: oxetcd_store::Error| Failure::Other(error.to_string());
+    store.mark_recovery().map_err(failed)?;
     let others = old.into_iter().map(|member| member.name);
     let mut others: Vec<String> = others.filter(|name| *name != member.name).collect();
     others.sort();
     for name in &others {
-        if let Err(error) = store.mark_dropped_member(name) {
-            warn!(name, %error, "dropped member not forgotten; run etcdctl host forget");
-        }
+        store.mark_dropped_member(name).map_err(failed)?;
     }
     Ok(others)
 }

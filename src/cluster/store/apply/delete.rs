@@ -26,7 +26,7 @@ impl Store {
     }
 
     /// Removes `node`, which is at `path`, with all nodes below it.
-    pub(super) fn remove_node(&mut self, action: Action, path: &Path, node: &Node) -> Event {
+    pub(crate) fn remove_node(&mut self, action: Action, path: &Path, node: &Node) -> Event {
         self.index += 1;
         Event {
             action,

@@ -146,6 +146,7 @@ fn a_full_cluster_refuses_new_members_only() {
 fn a_learner_takes_a_seat() {
     let mut scene = Scene::new(&[]);
     scene.liveness.learners.insert(id(4));
+    scene.liveness.last_heard.insert(id(4), Duration::ZERO);
     scene.members.push(new_member());
     let known = Admission::Known { changed: false };
     assert_eq!(scene.admit(new_member()), Ok(known));

@@ -1,6 +1,7 @@
 """Hosts that leave for good: ephemeral workers, removed members, and `host forget`. The test plays the hooks. Needs root."""
 
 import json
+import signal
 
 import pytest
 from fixture.fleet import Fleet, Host
@@ -171,3 +172,23 @@ def test_doctor_names_only_the_cause_of_a_lost_quorum(programs, processes):
     problems = {finding["check"] for finding in json.loads(first.diagnose()) if finding["level"] == "problem"}
     assert {"members", "quorum"} <= problems
     assert "hosts" not in problems
+
+
+def test_the_service_of_a_worker_that_was_forgotten_while_it_ran_is_announced_again(programs, processes):
+    fleet = start_members(programs, processes, 1)
+    [member] = fleet.members
+    worker = start_worker(fleet, "w1", fleet.make_token("--ephemeral"))
+    fleet.restart_worker(worker, None).wait_until_served()
+    command = [programs / "etcdctl", "-C", f"unix://{worker.socket}", "announce", "--ttl", "3", "/services/web/w1", "up"]
+    announcer = processes.start("announcer", *command)
+
+    def is_announced():
+        return call(member.as_root(), "GET", "/v2/keys/services/web/w1")[0] == 200
+
+    wait_for(is_announced, "the service is announced")
+    worker.process.send_signal(signal.SIGSTOP)
+    member.ctl("host", "forget", "w1")
+    wait_for(lambda: not is_announced(), "its key expires")
+    worker.process.send_signal(signal.SIGCONT)
+    wait_for(is_announced, "the service is announced again")
+    assert announcer.poll() is None

@@ -5,6 +5,8 @@
 
 mod notes;
 mod roll_call;
+#[cfg(test)]
+mod tests;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

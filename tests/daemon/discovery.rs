@@ -304,7 +304,8 @@ fn a_start_and_a_restart_send_the_requests_of_0_4() {
     cluster.members[0].kill();
     cluster.members[0].start();
     cluster.wait_until_formed();
-    cluster.wait_for(0, |_| mock.asked().len() == 7);
+    // The periodic check of the token follows some seconds later.
+    cluster.wait_for(0, |_| mock.asked().len() >= 7);
     let asked = mock.asked();
     assert_eq!(asked[4], register);
     assert_eq!(asked[5].line, "PUT /t/_state?prevExist=false");

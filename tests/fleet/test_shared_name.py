@@ -80,15 +80,21 @@ def test_a_client_passes_over_a_host_that_hangs(fleet):
     client = add_client(fleet, members[0])
     members[0].ctl("set", "/config/a", "v2")
     members[0].ctl("v3", "put", "/config/a", "v3")
+    members[0].ctl("set", "/config/app/value", "one")
 
-    # The kernel still accepts its connections. Sorting by the longest common prefix keeps it first.
     hung = members[2]
     fleet.resolver.publish(hung, *members[:2])
+    hook = HookHost(fleet.programs, fleet.processes, "hooks", f"https://{NAME}:4001")
+    hook.wrapper = fleet.resolver.enter
+    hook.configure().start(*client).wait_until_settled("one")
+
+    # The kernel still accepts the connections of a paused process.
     pause(hung.process)
-    members[0].wait_until_served()
+    members[0].wait_until_served().ctl("set", "/config/app/value", "two")
     for options in [], ["--no-sync"]:
         assert fleet.ctl_by_name(*client, *options, "get", "/config/a").stdout == "v2\n"
     assert fleet.ctl_by_name(*client, "--no-sync", "v3", "get", "/config/a").stdout.split()[-1:] == ["v3"]
+    hook.wait_until_settled("two")
 
 
 def test_founding_waits_for_enough_hosts_that_see_the_same_addresses(fleet):

@@ -72,7 +72,7 @@ use name::{choose_damaged_name, choose_name};
 use plan::{DataDirAction, LocalState, Plan, PlanError, Start, StartInputs, plan_start};
 
 pub use defragment::defragment;
-pub use discovery::token::TokenDirectory;
+pub use discovery::token::{TokenDirectory, TokenError};
 pub(crate) use force_new_cluster::restore_from;
 pub use forced::{check_force, rearm_force, rearm_options};
 pub use heal::heal;

@@ -14,7 +14,7 @@ use tracing::{info, warn};
 use oxetcd_base::cluster::{Address, ClusterId, Member, MemberSpec, peer_address};
 use oxetcd_base::util::tick::wait_for_tick;
 use oxetcd_fleet::report::own::Reporter;
-use oxetcd_lifecycle::bootstrap::TokenDirectory;
+use oxetcd_lifecycle::bootstrap::{TokenDirectory, TokenError};
 use oxetcd_lifecycle::membership::PeerAccess;
 use oxetcd_lifecycle::membership::probe::{PeerState, probe, throwaway_identity};
 use oxetcd_replication::consensus::{Handle, Role};
@@ -89,7 +89,7 @@ impl StalePeers {
                 continue;
             }
 
-            let Err(reason) = self.check(&members).await else {
+            let Some(reason) = self.find_fault(&members).await else {
                 if failures >= FAILURES_MIN {
                     info!("the options of this host lead to the cluster again");
                 }
@@ -113,26 +113,29 @@ impl StalePeers {
         }
     }
 
-    /// Checks that the discovery token or the peers lead to the cluster, as a new host needs only one of them.
-    async fn check(&self, members: &[Address]) -> Result<(), String> {
+    /// Returns why neither the discovery token nor the peers lead to the cluster. A new host needs only one of them.
+    async fn find_fault(&self, members: &[Address]) -> Option<String> {
         let mut reasons = Vec::new();
         if let Some(tokens) = &self.tokens {
             let url = tokens.url().to_redacted();
             match self.list_registered(tokens, members).await {
-                Ok(registered) if self.has_member(&registered, members).await => return Ok(()),
+                Ok(registered) if self.has_member(&registered, members).await => return None,
                 Ok(_) => reasons.push(format!("no member is registered at {url}")),
-                Err(error) => reasons.push(format!("{url}: {}", tokens.url().redact(&error))),
+                Err(error) => reasons.push(format!(
+                    "{url}: {}",
+                    tokens.url().redact(&error.to_string())
+                )),
             }
         }
 
         if !self.peers.is_empty() {
             if self.has_member(&self.peers, members).await {
-                return Ok(());
+                return None;
             }
             let peers = Vec::from_iter(self.peers.iter().map(Address::to_string));
             reasons.push(format!("no member is at its peers {}", peers.join(", ")));
         }
-        Err(reasons.join("; "))
+        Some(reasons.join("; "))
     }
 
     /// Lists the addresses that the token has. Restores this host's own, and as the leader removes those that are gone.
@@ -140,12 +143,11 @@ impl StalePeers {
         &self,
         tokens: &TokenDirectory,
         members: &[Address],
-    ) -> Result<Vec<Address>, String> {
+    ) -> Result<Vec<Address>, TokenError> {
         let listed = match &self.host {
-            Host::Member(own, _) | Host::Standby(own, _) => tokens.list_repaired(&own.spec).await,
-            Host::Worker(_) => tokens.list_all().await,
+            Host::Member(own, _) | Host::Standby(own, _) => tokens.list_repaired(&own.spec).await?,
+            Host::Worker(_) => tokens.list_all().await?,
         };
-        let listed = listed.map_err(|error| error.to_string())?;
 
         if self.host.is_leader() {
             tokens.remove_gone(&listed, members).await;

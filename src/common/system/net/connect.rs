@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::{TcpStream, UnixStream, lookup_host};
 use tokio::time::timeout;
 
 use oxetcd_base::cluster::Address;
 
-use super::names::look_up;
 use super::race::race;
 use super::stream::Stream;
 use super::tls::Connector;
@@ -174,6 +173,18 @@ async fn try_addresses(to: &Address) -> Result<TcpStream, ConnectError> {
             .pop()
             .map_or_else(|| no_name("it has no address"), to_connect_error)
     })
+}
+
+/// Returns the sockets at which `address` may be reached, in the resolver's order.
+pub(super) async fn look_up(address: &Address) -> Result<Vec<SocketAddr>, ConnectError> {
+    if let Some(ip) = address.ip {
+        return Ok(vec![SocketAddr::new(ip, address.port)]);
+    }
+
+    let found = lookup_host((address.host.as_str(), address.port)).await;
+    let found = found
+        .map_err(|error| ConnectError::NameNotFound(address.host.clone(), error.to_string()))?;
+    Ok(found.collect())
 }
 
 /// Connects as in RFC 8305: the attempts overlap and alternate between IPv6 and IPv4, so that a silent address or a

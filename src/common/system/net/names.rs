@@ -3,16 +3,14 @@
 //! A connection to such a name reaches whichever host accepts it first. That host may be the caller itself, or have no
 //! cluster. A caller that must ask every host therefore replaces the name with one pinned [`Address`] for each.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tokio::net::lookup_host;
 use tokio::time::timeout;
 
 use oxetcd_base::cluster::Address;
 
-use super::connect::{ConnectError, ConnectOptions, connect_tcp};
+use super::connect::{ConnectError, ConnectOptions, connect_tcp, look_up};
 use super::race::find_responsive;
 
 /// The timeout for a lookup, and for a connection that only tests an address.
@@ -65,18 +63,6 @@ pub async fn sort_by_reach(addresses: &mut [Address]) {
     });
     let listening = find_responsive(Vec::from_iter(checks)).await;
     addresses.sort_by_key(|address| !listening.contains(address));
-}
-
-/// Returns the sockets at which `address` may be reached, in the resolver's order.
-pub(super) async fn look_up(address: &Address) -> Result<Vec<SocketAddr>, ConnectError> {
-    if let Some(ip) = address.ip {
-        return Ok(vec![SocketAddr::new(ip, address.port)]);
-    }
-
-    let found = lookup_host((address.host.as_str(), address.port)).await;
-    let found = found
-        .map_err(|error| ConnectError::NameNotFound(address.host.clone(), error.to_string()))?;
-    Ok(found.collect())
 }
 
 /// Returns whether the addresses of a name are those of several hosts. One host may have an IPv4 and an IPv6 address.

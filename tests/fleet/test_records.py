@@ -111,7 +111,7 @@ def test_a_failure_halts_until_resume(member, worker):
     assert set_key(member, 8080) == index + 1, "the records move no index"
 
 
-def test_a_dead_host_keeps_its_turn_until_release(member, worker):
+def test_a_release_ends_the_turn_of_a_host(member, worker):
     apply_everywhere(member, worker)
     index = set_key(member, 8081)
     assert take_step(worker, "ask", index) == "accepted"

@@ -238,7 +238,7 @@ def test_a_drained_host_is_named_and_not_waited_for(programs, processes):
     assert "applied on 2 hosts" in admin.ctl(*WAIT) and drained.read() == "second"
 
 
-def test_each_status_names_the_awaited_host_and_advises_a_release_once_it_is_silent(programs, processes):
+def test_each_status_names_the_awaited_host_and_advises_to_forget_it_once_it_is_silent(programs, processes):
     _, worker, (admin, holder) = start_hosts(programs, processes, "v3")
     holder.flag("hold-second")
     admin.kill()
@@ -251,18 +251,21 @@ def test_each_status_names_the_awaited_host_and_advises_a_release_once_it_is_sil
     for command in *commands, [*WAIT, "--timeout", "0.1"]:
         done = capture(admin, *command)
         printed = done.stdout + done.stderr
-        assert "n1 waits: w1 has the turn" in printed and "rollout release" not in printed, done
+        assert "n1 waits: w1 has the turn" in printed and "host forget" not in printed, done
     assert "waiting (w1 has the turn" in admin.ctl("host", "list")
 
     kill_tree(worker.process)
     holder.kill()
-    expected = "; to go on, run etcdctl rollout release w1\n"
+    expected = "; if w1 is gone, run etcdctl host forget w1\n"
     wait_for(lambda: expected in admin.ctl("rollout", "status"), "the holder is silent", interval=0.5)
     for command in commands:
         assert expected in capture(admin, *command).stdout, command
     said = admin.ctl(*WAIT, "--timeout", "0.1", status=5)
     assert expected in said
-    run_advice(admin, said, "rollout release")
+    run_advice(admin, said, "host forget")
+
+    # The change may have taken its first host away.
+    run_advice(admin, admin.ctl("rollout", "status"), "rollout resume")
     admin.wait_until_settled("second")
 
 

@@ -168,7 +168,7 @@ def test_the_first_run_of_a_once_hook_needs_a_turn_for_values_that_are_not_prove
     rollout.join(live, idle, once=True, templates=None, on_failure=None, healthy_for=0)
     for host in live, idle:
         host.wait_for("waiting for its turn", None, "w1 has the turn")
-    assert "rollout release" not in json.dumps(live.read_status()), "that advice is only for a silent host"
+    assert "host forget" not in json.dumps(live.read_status()), "that advice is only for a silent host"
     hold.unlink()
     for host in live, idle:
         host.wait_for_count("serves", "")

@@ -74,6 +74,9 @@ pub struct HookFacts {
     pub is_edited: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pace: Option<Pace>,
+    /// The sum of the time limits of the hook's command and its health check, in seconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub limit_seconds: Option<u64>,
     /// The stage that a running turn asks to enter, or has reached.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stage: Option<TurnStage>,
@@ -170,7 +173,7 @@ pub struct QueueStatus {
     /// Whether the host may skip the canary's hold, because another host has already stayed healthy
     /// with identical files and hook settings. An explicit `healthy-for` still applies.
     pub skips_hold: bool,
-    /// The last good version of the keys, for a new host to use while the rollout is halted.
+    /// The last good version of the keys, for a host's first install.
     ///
     /// `None` in long-poll responses, because polling needs no permission to read the keys.
     pub last_good: Option<View>,
@@ -255,6 +258,9 @@ pub struct ListedBlocker {
     /// The harm that running `command` would do, as a verb phrase such as "takes /services/web
     /// down".
     pub consequence: Option<String>,
+    /// The fact that the operator must check before running `command`, as a clause such as "w1 is gone".
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub condition: Option<String>,
 }
 
 impl ListedBlocker {
@@ -274,9 +280,12 @@ impl ListedBlocker {
     /// Returns the advice for ending the wait, as a sentence without its full stop.
     pub fn advice(&self) -> Option<String> {
         let command = self.command.as_ref()?;
-        Some(match &self.consequence {
-            Some(consequence) => format!("to go on anyway, which {consequence}, run {command}"),
-            None => format!("to go on, run {command}"),
+        Some(match (&self.condition, &self.consequence) {
+            (Some(condition), _) => format!("if {condition}, run {command}"),
+            (None, Some(consequence)) => {
+                format!("to go on anyway, which {consequence}, run {command}")
+            }
+            (None, None) => format!("to go on, run {command}"),
         })
     }
 }

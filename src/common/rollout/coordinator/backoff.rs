@@ -7,12 +7,15 @@
 //! - A key that had a failed value is written, or the hook's file is edited.
 //! - Somebody waits for the hosts, or undoes a change.
 //! - The failed host passes, or has nothing to lose because its rollback has failed.
+//!
+//! While the failed host is gone, a try would bring the failed values to a second host. Then only a
+//! write of a key that had a failed value ends the halt.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
 
 use oxetcd_fleet::rollout::history::{ChangeHistory, KeyChange};
-use oxetcd_fleet::rollout::state::{Backoff, FleetState, Halt, Participant, Rollout};
+use oxetcd_fleet::rollout::state::{Backoff, FleetState, Halt, Participant, Rollout, RolloutState};
 use oxetcd_fleet::rollout::{Group, KeyScope, Phase};
 
 use super::observations::Observations;
@@ -54,6 +57,7 @@ pub(super) fn count_failure(
         .and_then(|earlier| earlier.backoff.clone())
         .unwrap_or_default();
     backoff.retry_at = None;
+    backoff.awaits_correction = false;
 
     // Leave out a try that has begun before the last correction, because it lacked that correction.
     if index <= backoff.corrected_after {
@@ -79,15 +83,26 @@ pub(super) fn count_failure(
         return backoff;
     }
 
-    let is_unchanged = |key: &String| backoff.rewrites.get(key) <= Some(&CORRECTIONS_MAX);
-    let keeps_failed_value = list_failed_keys(&backoff, &scope, history)
-        .iter()
-        .any(is_unchanged);
-    if keeps_failed_value || failed.has_edited_file() {
+    if keeps_failed_value(&backoff, &scope, history) || failed.has_edited_file() {
         let duration = halt.time.saturating_sub(failed.attempt.began.at);
         backoff.retry_at = Some(halt.time + to_delay(duration, backoff.failures));
     }
     backoff
+}
+
+/// Returns the backoff for `halt`, which the loss of the host `failed` in its turn has caused.
+pub(super) fn count_loss(
+    group: &Group,
+    rollout: &Rollout,
+    failed: &Participant,
+    halt: &Halt,
+    history: &dyn ChangeHistory,
+) -> Backoff {
+    let backoff = count_failure(group, rollout, failed, halt, history);
+    Backoff {
+        awaits_correction: keeps_failed_value(&backoff, &halt.hook.scope(group), history),
+        ..backoff
+    }
 }
 
 /// Ends each delay that is over, or that an event has cut short.
@@ -100,10 +115,20 @@ pub(super) fn observe(state: &mut FleetState, observed: &Observations<'_>) {
             continue;
         };
 
-        let updated = update(group, rollout, halt, backoff.clone(), observed);
-        if updated.as_ref() != Some(backoff) {
-            state.rollouts[group].set_backoff(updated);
+        let is_gone = state.is_silent(&halt.host) || !rollout.participants.contains_key(&halt.host);
+        let updated = update(group, rollout, (halt, is_gone), backoff.clone(), observed);
+        if updated.as_ref() == Some(backoff) {
+            continue;
         }
+
+        // No host has tried the versions before a correction, and those still have the failed values.
+        let rollout = &mut state.rollouts[group];
+        if let (RolloutState::Halted { halt }, Some(updated)) = (&mut rollout.state, &updated)
+            && backoff.awaits_correction
+        {
+            halt.view.index = halt.view.index.max(updated.corrected_after);
+        }
+        rollout.set_backoff(updated);
     }
 }
 
@@ -117,32 +142,44 @@ pub(super) fn end_delay(rollout: &mut Rollout) {
     }
 }
 
-/// Returns the present state of `backoff`, or `None` if the failures have ended.
+/// Returns the present state of `backoff`, or `None` if the failures have ended. `is_gone` says
+/// whether the failed host is silent or forgotten.
 fn update(
     group: &Group,
     rollout: &Rollout,
-    halt: &Halt,
+    (halt, is_gone): (&Halt, bool),
     mut backoff: Backoff,
     observed: &Observations<'_>,
 ) -> Option<Backoff> {
-    let failed = rollout.participants.get(&halt.host)?;
-    let last_passed = failed.installed.index.unwrap_or(0);
-    let has_passed = last_passed.max(rollout.succeeded_index()) > halt.view.index;
-    if has_passed || failed.hook.file != halt.hook.file {
+    let failed = rollout.participants.get(&halt.host);
+    let last_passed = failed.and_then(|failed| failed.installed.index);
+    let has_passed = last_passed.unwrap_or(0).max(rollout.succeeded_index()) > halt.view.index;
+    if has_passed || failed.is_some_and(|failed| failed.hook.file != halt.hook.file) {
         return None;
     }
 
-    note_changes(&mut backoff, &halt.hook.scope(group), observed.history);
+    let scope = halt.hook.scope(group);
+    note_changes(&mut backoff, &scope, observed.history);
+    backoff.awaits_correction = is_gone
+        && rollout.active_halt().is_some()
+        && keeps_failed_value(&backoff, &scope, observed.history);
 
     // The upper bound ends a delay that was set by a leader whose clock was ahead.
     let now = observed.unix_time;
     let is_pending = backoff
         .retry_at
         .is_some_and(|time| now < time && time <= now + DELAY_SECONDS_MAX);
-    if !is_pending || failed.phase() == Phase::Failed {
+    if !is_pending || failed.is_none_or(|failed| failed.phase() == Phase::Failed) {
         backoff.retry_at = None;
     }
     Some(backoff)
+}
+
+/// Returns whether the keys still have a failed value, whose correction could be recognized.
+fn keeps_failed_value(backoff: &Backoff, scope: &KeyScope, history: &dyn ChangeHistory) -> bool {
+    let is_unchanged = |key: &String| backoff.rewrites.get(key) <= Some(&CORRECTIONS_MAX);
+    let failed_keys = list_failed_keys(backoff, scope, history);
+    backoff.failures > 0 && failed_keys.iter().any(is_unchanged)
 }
 
 /// Looks for corrections and urgent changes among those that `backoff` does not account for yet.

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use oxetcd_fleet::rollout::state::{
-    ChangeRecord, FleetState, Health, HostRecord, Participant, ParticipantState, Priority, Rollout,
-    RolloutState, Watch,
+    ChangeRecord, FleetState, Halt, Health, HostRecord, Participant, ParticipantState, Priority,
+    Rollout, RolloutState, Watch,
 };
 use oxetcd_fleet::rollout::{Cause, Group, View};
 
@@ -46,6 +46,17 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
             .is_some_and(|halt| !halt.output.is_empty());
         if has_output && let Some(halt) = &mut state.rollouts[group].ended_halt {
             halt.output.clear();
+        }
+    }
+}
+
+/// Removes each rollout whose hosts were all forgotten, unless its halt must still keep a bad value
+/// from their replacements.
+pub(super) fn remove_deserted(state: &mut FleetState) {
+    for (group, rollout) in &state.rollouts.clone() {
+        let is_halted = rollout.active_halt().is_some_and(Halt::awaits_correction);
+        if rollout.participants.is_empty() && !is_halted {
+            state.rollouts.remove(group);
         }
     }
 }

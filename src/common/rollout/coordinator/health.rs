@@ -176,13 +176,28 @@ fn remember(state: &mut FleetState, host: &str, key: &str, instance: ServiceInst
 }
 
 fn observe_silence(state: &mut FleetState, evidence: &Evidence<'_>, host: &str) {
-    let is_silent = match evidence.observed.hosts.get(host) {
+    let report = evidence.observed.hosts.get(host);
+    let has_hooks = state.hooks_of(host).next().is_some();
+    let had_reported = state
+        .hosts
+        .get(host)
+        .is_some_and(|record| record.has_reported);
+    let has_reported = has_hooks && (had_reported || report.is_some());
+    if has_reported != had_reported {
+        state.update_host(host, |record| record.has_reported = has_reported);
+    }
+
+    let is_silent = match report {
         Some(report) => report.is_silent(),
         // There is no report, for example because all members have restarted and lost their
-        // reports. Treat the host as silent if it is known to have sent one before.
-        None => has_reported_before(state, evidence.observed.hook_reports, host),
+        // reports. Treat the host as silent if it is known to have sent one before, or if it has not
+        // been heard of since a restore.
+        None => {
+            has_reported_before(state, evidence.observed.hook_reports, host)
+                || state.hooks_of(host).any(|(_, hook)| hook.is_unconfirmed())
+        }
     };
-    let has_records = state.hooks_of(host).next().is_some()
+    let has_records = has_hooks
         || state.hosts.get(host).is_some_and(|record| {
             !record.instances.is_empty()
                 || !record.followers.is_empty()
@@ -236,7 +251,11 @@ fn has_reported_before(state: &FleetState, reports: &HookReports, host: &str) ->
         .hooks_of(host)
         .filter_map(|(group, _)| group.to_site());
     let mut instances = state.instances_of(host);
-    sites.any(|site| reports.sites.contains_key(site))
+    state
+        .hosts
+        .get(host)
+        .is_some_and(|record| record.has_reported)
+        || sites.any(|site| reports.sites.contains_key(site))
         || instances.any(|(_, instance)| instance.is_reported)
 }
 

@@ -5,7 +5,8 @@
 //! stages, whose modules are named in parentheses:
 //!
 //! 1. Record what the hosts report about their services (`health`, `redundancy`, `roles`, `watch`)
-//!    and their load balancers (`followers`), and note new key changes (`history`).
+//!    and their load balancers (`followers`), note new key changes (`history`), and end the turns of
+//!    hosts that are gone (`lost_turns`).
 //! 2. Execute the request. It is a hook's turn request or result (`steps`, `failures`, `backoff`), a
 //!    drain (`drains`) or an operator's command (`operator`, `pauses`, `restarts`).
 //! 3. Record whether each service's primary is known (`primary`), which rollouts have finished and
@@ -24,6 +25,7 @@ mod health;
 mod history;
 mod hook_reports;
 mod listing;
+mod lost_turns;
 mod observations;
 mod operator;
 mod pauses;
@@ -115,6 +117,7 @@ impl Coordinator {
         followers::note_withdrawals(&mut state, &evidence, is_new_leader);
         if self.has_fresh_reports {
             health::observe(&mut state, &evidence, &mut self.timers);
+            lost_turns::observe(&mut state, &evidence, &mut self.timers);
             followers::observe(&mut state, &evidence, &mut self.timers);
             redundancy::observe(&mut state, &evidence, &mut self.timers);
             roles::observe(&mut state, &evidence, &mut self.timers);
@@ -129,6 +132,7 @@ impl Coordinator {
             None => Answer::accepted(),
         };
         backoff::observe(&mut state, observed);
+        completion::remove_deserted(&mut state);
 
         primary::observe(&mut state, before, &evidence, &mut self.timers);
         if self.has_fresh_reports {
@@ -202,8 +206,7 @@ impl Coordinator {
         // After an election or an outage, the coordinator waits for the hosts' status reports. End
         // that wait once every expected host has reported, or after the timeout `SILENCE`.
         if !self.has_fresh_reports {
-            let is_missing =
-                |host: &str| observed.hosts.get(host).is_none_or(ObservedHost::is_silent);
+            let is_missing = |host: &str| observed.is_missing(host);
             let lacks_follower = state.hosts.iter().any(|(name, host)| {
                 let mut failing_followers = host
                     .instances

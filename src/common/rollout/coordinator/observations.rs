@@ -24,6 +24,8 @@ pub struct Observations<'a> {
     /// The latest status report of each host, by host name. Reports that must not influence
     /// decisions, such as those of revoked hosts, are left out.
     pub hosts: &'a BTreeMap<String, ObservedHost>,
+    /// The names of the cluster's voters.
+    pub voters: &'a [String],
     /// A function that lists the expiring keys (those with a TTL or a lease) in a directory. The
     /// directory's path must end with a slash.
     pub list_announcements: &'a dyn Fn(&str) -> Vec<Announcement>,
@@ -40,6 +42,8 @@ pub struct Observations<'a> {
 pub struct ObservedHost {
     /// The time since the host's last report or heartbeat.
     pub age: Duration,
+    /// Whether that report has said that the host powers off.
+    pub has_powered_off: bool,
     /// The host's service announcers, one per announced key.
     pub services: Vec<ObservedService>,
     pub stopped_hooks: Vec<String>,
@@ -75,9 +79,16 @@ pub struct ObservedService {
     pub is_recovering: bool,
 }
 
+impl Observations<'_> {
+    /// Returns whether `host` is silent, or has sent no report.
+    pub(super) fn is_missing(&self, host: &str) -> bool {
+        self.hosts.get(host).is_none_or(ObservedHost::is_silent)
+    }
+}
+
 impl ObservedHost {
     pub(super) fn is_silent(&self) -> bool {
-        self.age >= SILENCE
+        self.age >= SILENCE || self.has_powered_off
     }
 
     pub(super) fn service(&self, key: &str) -> Option<&ObservedService> {

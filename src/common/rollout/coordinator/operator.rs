@@ -10,6 +10,7 @@ use oxetcd_fleet::rollout::state::{
 };
 use oxetcd_fleet::rollout::{Cause, Group, Phase, Refusal};
 
+use super::lost_turns;
 use super::observations::Evidence;
 use super::queue::{Answer, Queue};
 use super::steps::unregister;
@@ -89,14 +90,14 @@ pub(super) fn release(state: &mut FleetState, host: &str, only: Option<&Group>, 
 
 /// Removes the records of a host.
 ///
-/// If the host has halted a rollout, the halt normally stays in effect for the remaining hosts. See
-/// [`unregister`] for the exceptions.
+/// A turn of the host counts as lost, and a halt that the host has caused stays in effect.
 pub(super) fn forget(state: &mut FleetState, evidence: &Evidence<'_>, host: &str) {
     let groups: Vec<Group> = state
         .hooks_of(host)
         .map(|(group, _)| group.clone())
         .collect();
     for group in groups {
+        lost_turns::end_turn(state, evidence, (host, &group), "was forgotten");
         unregister(state, &group, host);
     }
 

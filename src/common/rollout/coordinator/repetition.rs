@@ -46,6 +46,7 @@ pub fn confirm_repetition(
         now: Duration::ZERO,
         unix_time: 0,
         hosts: &BTreeMap::new(),
+        voters: &[],
         list_announcements: &|_| Vec::new(),
         find_failing_follower: &|_| None,
         holds_reboot_lock: &|_| false,

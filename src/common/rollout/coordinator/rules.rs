@@ -38,6 +38,12 @@ pub(crate) enum Rule {
     PrimaryLast,
     /// Rule 10: the results of the check `primary` must be newer than the previous turn.
     CurrentPrimary,
+    /// Rule 11: a turn whose host is gone halts a change that may be the cause.
+    LostTurnHalts,
+    /// Rule 11: after such a turn, no voter takes one until all voters are live.
+    VotersLive,
+    /// Rule 11: only one voter at a time tries a change that no voter has passed.
+    VoterCanary,
     /// The rule for outcomes: a host's older result never overrides its newer one.
     NewerResult,
 }

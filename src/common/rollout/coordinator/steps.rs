@@ -5,7 +5,7 @@ use oxetcd_fleet::rollout::change::{
 };
 use oxetcd_fleet::rollout::state::{
     Availability, Began, Files, FleetState, HookSettings, Installed, Participant, Priority,
-    Setback, Ticket, Turn, TurnRequest, Watch,
+    Rollout, Setback, Ticket, Turn, TurnRequest, Watch,
 };
 use oxetcd_fleet::rollout::{
     Cause, Condition, Group, HookFacts, Phase, Refusal, Request, RolloutStep, StepTrust, TurnStage,
@@ -50,7 +50,7 @@ pub(super) fn take_step(state: &mut FleetState, step: &HostRequest<'_>) -> Resul
     }
 
     let Some(view) = request.step.view() else {
-        unregister(state, group, host);
+        leave(state, group, host);
         return Ok(Answer::accepted());
     };
     let facts = request.hook.clone().unwrap_or_default();
@@ -138,32 +138,37 @@ fn find_lock_holder<'a>(
     others.find(|(_, other)| other.has_start_lock() && Rule::OneBeforeStart.applies())
 }
 
-/// Removes a host from a rollout, and removes the rollout if no host is left.
-///
-/// A halt that the host caused normally stays in effect, to protect the other hosts.
-pub(super) fn unregister(state: &mut FleetState, group: &Group, host: &str) {
-    let Some(rollout) = state.rollouts.get_mut(group) else {
-        return;
-    };
-    if rollout.participants.remove(host).is_none() {
+/// Takes a host whose hook was removed out of its rollout, and removes the rollout if no host is left.
+fn leave(state: &mut FleetState, group: &Group, host: &str) {
+    if state.participant(host, group).is_none() {
         return;
     }
+    unregister(state, group, host);
 
-    // End the halt if the removed host caused it and had never run the hook successfully. The host
-    // itself could have been at fault, and it can no longer retry to end the halt.
+    // End the halt if the host caused it and had never run the hook successfully. The host itself
+    // could have been at fault, and it can no longer retry to end the halt.
+    let rollout = &mut state.rollouts[group];
     if rollout
         .active_halt()
         .is_some_and(|halt| halt.host == host && halt.hook.is_new)
     {
         rollout.end_halt();
     }
-    // If a bad hook file caused the halt, end the halt unless a remaining host is still waiting to
-    // apply that file.
-    rollout.end_halt_of_replaced_file();
 
     if rollout.participants.is_empty() {
         state.rollouts.remove(group);
     }
+}
+
+/// Removes the record of a host from its rollout. A halt that the host caused stays in effect, to
+/// protect the other hosts.
+pub(super) fn unregister(state: &mut FleetState, group: &Group, host: &str) {
+    let rollout = &mut state.rollouts[group];
+    rollout.participants.remove(host);
+
+    // If a bad hook file caused the halt, end the halt unless a remaining host is still waiting to
+    // apply that file.
+    rollout.end_halt_of_replaced_file();
     state.removed = state.next_revision();
 }
 
@@ -226,6 +231,7 @@ fn register(state: &mut FleetState, step: &HostRequest<'_>, facts: &HookFacts, v
         must_prepare: facts.must_prepare,
         is_edited: facts.is_edited,
         pace: facts.pace,
+        limit_seconds: facts.limit_seconds,
     };
     rollout.note_version(step.host, &hook, view);
 
@@ -284,7 +290,7 @@ fn record(state: &mut FleetState, step: &HostRequest<'_>, facts: &HookFacts) {
             let request = TurnRequest {
                 ticket: Ticket::new(state.next_revision()),
                 wanted: Some(view.clone()),
-                is_idle: *condition == Condition::New,
+                is_idle: needs_no_turn(&state.rollouts[group], host, view, *condition),
                 is_unfinished: facts.is_broken
                     || *condition == Condition::Unfinished && !facts.has_never_passed,
                 is_retry: *is_retry,
@@ -330,6 +336,25 @@ fn record(state: &mut FleetState, step: &HostRequest<'_>, facts: &HookFacts) {
             });
         }
         RolloutStep::Leave => {}
+    }
+}
+
+/// Returns whether the request of `host` to apply `view` is for a first install that needs no turn.
+fn needs_no_turn(rollout: &Rollout, host: &str, view: &View, condition: Condition) -> bool {
+    let participant = &rollout.participants[host];
+    match condition {
+        Condition::Working => false,
+        Condition::New => !rollout.is_ahead_of_fleet(participant, view),
+        // A host confirms its permission in the middle of an install, as after `prepare`.
+        Condition::Unfinished => {
+            let began_without_turn = participant.has_open_attempt()
+                && !participant.has_turn()
+                && participant.priority == Priority::Normal;
+            let last_good = rollout.find_last_good(participant);
+            let is_good = rollout.is_known_good(view)
+                || last_good.is_some_and(|good| good.has_values_of(view));
+            participant.hook.is_new && began_without_turn && is_good
+        }
     }
 }
 
@@ -556,6 +581,11 @@ fn record_pass(state: &mut FleetState, step: &HostRequest<'_>, view: &View, fact
     }
 
     let rollout = state.rollouts.entry(group.clone()).or_default();
+    // A first install of the last good values says nothing about the change that is rolling out.
+    let is_proven = rollout
+        .find_proven()
+        .is_some_and(|good| good.has_values_of(view));
+    let has_joined = is_proven && turn.is_none() && before.installed.passed.is_none();
     rollout.participants.insert(host.to_owned(), participant);
     rollout.reconsider_halt(host, &before, view);
 
@@ -566,7 +596,7 @@ fn record_pass(state: &mut FleetState, step: &HostRequest<'_>, view: &View, fact
     // A site's host that has only run its checks shows nothing about the restarts of the others, and
     // neither does a repaired host, whose later failure would not halt the change.
     let is_evidence = has_changed && !had_own_fault && (facts.has_held || facts.pace.is_none());
-    if is_evidence && availability == Availability::Up && !owes_restart {
+    if is_evidence && availability == Availability::Up && !owes_restart && !has_joined {
         rollout.widen(view, was_edit);
         if facts.has_held {
             rollout.remember_proven_files(before.hook.identify_files(view));

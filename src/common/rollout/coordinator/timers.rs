@@ -13,6 +13,8 @@ pub(super) enum Timer {
     Migrating,
     /// A host has stopped reporting.
     Silent(String),
+    /// A host has stopped reporting during its turn.
+    SilentTurn(Group, String),
     /// A follower is stopped or silent. The second field is the name of its hook.
     FollowerAway(String, String),
     /// An instance's key exists, but its announcer is missing from the host reports.

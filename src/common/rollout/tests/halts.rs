@@ -31,7 +31,10 @@ fn a_halt_covers_its_state_at_any_index_and_older_views_until_the_keys_change() 
     assert_eq!(site.overview().rollouts[0].halt, None);
     assert_eq!(site.ask("b", (19, "bad")), HALTED, "b lags");
     assert_eq!(site.ask("a", (30, "bad")), "ok", "written again");
-    assert_eq!(site.send("new", ask(view(30, "bad"), Condition::New)), "ok");
+    assert_eq!(
+        site.send("new", ask(view(30, "bad"), Condition::New)),
+        "a has the turn"
+    );
 }
 
 #[test]

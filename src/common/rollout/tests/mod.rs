@@ -3,10 +3,12 @@
 mod assignments;
 mod backoff;
 mod blame;
+mod first_installs;
 mod followers;
 mod halts;
 mod health;
 pub(crate) mod key_log;
+mod lost_turns;
 mod minimum;
 mod order;
 mod outcomes;

@@ -132,7 +132,7 @@ fn one_turn_at_a_time_runs_before_start_and_none_waits_for_a_dead_holder() {
     site.switch_off("c");
     assert_eq!(reach(&mut site, "d", TurnStage::Starting), "c has the turn");
     assert_eq!(site.ask("e", 2), "c has the turn");
-    assert!(site.blocker.is_stuck && site.blocker.command.is_some());
+    assert!(!site.blocker.is_stuck && site.blocker.command.is_some());
 }
 
 #[test]

@@ -25,6 +25,7 @@ pub(super) struct Site {
     /// The announced key of each host.
     pub(super) announced: BTreeMap<&'static str, String>,
     pub(super) reports: BTreeMap<String, ObservedHost>,
+    pub(super) voters: Vec<String>,
     pub(super) failing_follower: Option<FollowerName>,
     pub(super) history: KeyLog,
     pub(super) hook_reports: HookReports,
@@ -209,6 +210,7 @@ impl Site {
             now: Duration::from_secs(self.seconds),
             unix_time: self.seconds,
             hosts: &self.reports,
+            voters: &self.voters,
             list_announcements: &|_| self.announced.values().map(to_announcement).collect(),
             find_failing_follower: &|_| self.failing_follower.clone(),
             history: &self.history,

@@ -28,7 +28,7 @@ import { identifyMarks, readSecretMarks } from '../secrets.js';
  * @property {{reason: string} | null} drain
  * @property {{level: Level, check: string, text: string}[]} problems
  * @typedef {{member: string, unreached: string[], hosts: Host[]}} Fleet
- * @typedef {{kind: string, reason: string, isStuck: boolean, command: string | null, consequence: string | null}} Blocker
+ * @typedef {{kind: string, reason: string, isStuck: boolean, command: string | null, consequence: string | null, condition?: string}} Blocker
  * @typedef {{host: string, key: string, health: string}} Instance
  * @typedef {{host: string, blocker?: Blocker}} Reboot
  * @typedef {{rollouts: Rollout[], instances?: Instance[], reboots?: Reboot[], out?: {host: string}[]}} Overview

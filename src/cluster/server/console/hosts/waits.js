@@ -65,8 +65,9 @@ export function listFleetGroups(overview) {
 }
 
 /** @type {(blocker: import('./api.js').Blocker) => Content[]} */
-function describeBlocker({ reason, command, consequence }) {
+function describeBlocker({ reason, command, consequence, condition }) {
   if (!command) return [reason];
+  if (condition) return [reason, createAdvice(`If ${condition}`, command)];
   return [reason, createAdvice(consequence ? `To go on anyway, which ${consequence}` : 'To go on', command)];
 }
 

@@ -185,6 +185,7 @@ impl Fleet {
             now: Duration::from_secs(self.seconds / self.step() * STEP),
             unix_time: self.seconds,
             hosts: &hosts.collect(),
+            voters: &[],
             list_announcements: &|_| announced.iter().copied().map(announce).collect(),
             find_failing_follower: &|_| None,
             holds_reboot_lock: &|_| false,

@@ -50,6 +50,7 @@ pub(super) fn observe_fleet(store: &Store, state: &FleetState, reports: &Reports
 
         let host = ObservedHost {
             age: heard.age,
+            has_powered_off: heard.report.is_powering_off,
             followers: followers.observe(&sender, &heard.report),
             stopped_hooks: list_stopped_hooks(&heard.report.items.hooks),
             services: observe_services(store, &sender, &heard.report.items.services),

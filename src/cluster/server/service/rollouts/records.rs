@@ -258,15 +258,12 @@ impl Service {
         }
         let mut queue_status = find_queue_status(&store, host, group, place);
 
-        // During a halt, tell the hook which version of its keys last worked.
-        if queue_status.place == QueuePlace::Halted && reads_all {
-            let good = group.and_then(|group| records.find_last_good(group, host));
+        if reads_all && let Some(group) = group {
+            let good = records.find_last_good(group, host);
             queue_status.last_good = good.map(|view| View {
                 content: String::new(),
                 ..view.clone()
             });
-        }
-        if reads_all && let Some(group) = group {
             queue_status.proven = records.find_proven(group).map(|view| view.state.clone());
         }
         response.queue_status = Some(queue_status);

@@ -25,4 +25,7 @@ pub struct Backoff {
     pub urgent_after: u64,
     /// The Unix time, in seconds, until which writes of other keys do not end the halt.
     pub retry_at: Option<u64>,
+    /// Whether such writes never end the halt, because the failed host is not there to try them.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_correction: bool,
 }

@@ -68,9 +68,20 @@ impl Halt {
         self.backoff.as_ref()?.retry_at
     }
 
+    /// Returns whether the halt lasts until a correction, because the failed host is gone.
+    pub fn awaits_correction(&self) -> bool {
+        let backoff = self.backoff.as_ref();
+        backoff.is_some_and(|backoff| backoff.awaits_correction)
+    }
+
+    /// Returns whether the halt lasts even if other keys are written.
+    pub(crate) fn outlasts_writes(&self) -> bool {
+        self.retry_at().is_some() || self.awaits_correction()
+    }
+
     /// Returns whether `host` must not apply `view`, a version of the keys.
     pub(crate) fn forbids(&self, host: &str, view: &View) -> bool {
-        (self.blocks(view) || self.retry_at().is_some()) && !self.exempts(host, view)
+        (self.blocks(view) || self.outlasts_writes()) && !self.exempts(host, view)
     }
 
     /// Returns whether a version of the keys has the failed values, or may have them.

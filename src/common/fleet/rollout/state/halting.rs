@@ -91,15 +91,22 @@ impl Rollout {
         is_last_good || participant.is_idle() && self.is_known_good(wanted) && is_running()
     }
 
-    /// Returns the last good version of the keys, which a newly added host applies while the
-    /// rollout is halted. Returns `None` for other hosts, or if there is no halt.
+    /// Returns the last good version of the keys, which a host's first install gets while a newer one
+    /// is halted or still rolling out. Returns `None` for other hosts, or if no version is good.
     pub fn find_last_good(&self, participant: &Participant) -> Option<&View> {
         if !participant.hook.is_new {
             return None;
         }
-        let halt = self.halts().next()?;
-        let is_not_halted = |view: &&View| !self.halts().any(|halt| view.has_values_of(&halt.view));
 
+        let is_not_halted = |view: &&View| {
+            let mut halts = self.halts();
+            !halts.any(|halt| view.has_values_of(&halt.view) && halt.blocks(view))
+        };
+        if let Some(proven) = self.find_proven().filter(is_not_halted) {
+            return Some(proven);
+        }
+
+        let halt = self.halts().next()?;
         let running = self
             .participants
             .values()
@@ -112,6 +119,13 @@ impl Rollout {
             return self.known_good.iter().find(is_not_halted);
         }
         running
+    }
+
+    /// Returns whether a first install of `view` would try values that the fleet has not proven,
+    /// although it has good ones. Such an install needs a turn, or it could spread a bad value.
+    pub fn is_ahead_of_fleet(&self, participant: &Participant, view: &View) -> bool {
+        let last_good = self.find_last_good(participant);
+        last_good.is_some_and(|good| !good.has_values_of(view)) && !self.is_known_good(view)
     }
 
     /// Ends the halt if the keys' values have changed since the failure. `view` is the version of

@@ -24,6 +24,10 @@ pub struct HostRecord {
     pub followers: BTreeMap<String, FollowerRecord>,
     /// Whether the host has stopped reporting.
     pub is_silent: bool,
+    /// Whether the host takes part in a rollout, and has sent a report. The members keep reports only
+    /// in memory, so without this flag a dead host would look like one that cannot report.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_reported: bool,
 }
 
 /// A period in which a host is out of service, from the start of a drain until its services are back.

@@ -16,6 +16,8 @@ mod participant;
 mod rollout;
 mod table;
 
+use std::collections::BTreeSet;
+
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
@@ -58,6 +60,12 @@ pub struct FleetState {
     pub is_migrating: bool,
     /// The history ID of the last key change that the coordinator has processed.
     pub last_change: u64,
+    /// The names of the cluster's voters.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub voters: BTreeSet<String>,
+    /// A voter that is not live, if a turn has ended with its host since all voters were last live.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub missing_voter: Option<String>,
     /// The records that track the outcome of recent key changes, indexed by change ID.
     #[serde(skip)]
     pub changes: OrdMap<u64, ChangeRecord>,
@@ -75,6 +83,8 @@ impl Default for FleetState {
             drained: 0,
             is_migrating: false,
             last_change: 0,
+            voters: BTreeSet::new(),
+            missing_voter: None,
             changes: OrdMap::new(),
             rollouts: OrdMap::new(),
             hosts: OrdMap::new(),

@@ -115,6 +115,9 @@ pub struct HookSettings {
     pub is_edited: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pace: Option<Pace>,
+    /// The value of `HookFacts::limit_seconds`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub limit_seconds: Option<u64>,
 }
 
 /// The state of a host in a rollout.
@@ -265,7 +268,8 @@ pub enum Priority {
     /// The host should have gone first, but did not request its turn in time. Other hosts stop
     /// waiting for this host until it sends another request.
     Skipped,
-    /// An operator has told the rollout to continue without the host, so the host goes last.
+    /// The rollout has continued without the host, at an operator's command or because the host was
+    /// gone. The host goes last.
     Released,
 }
 
@@ -685,7 +689,7 @@ impl Participant {
     }
 
     /// Ends this host's turn and cancels its turn request, so that the rollout continues without
-    /// the host. Called at an operator's command.
+    /// the host. Called at an operator's command, and for a host that is gone.
     pub fn release(&mut self) {
         self.end_turn();
         self.request = None;

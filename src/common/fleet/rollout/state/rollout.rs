@@ -57,6 +57,9 @@ pub struct Rollout {
     /// every host has had the time to repeat its check `primary`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub primary_doubted_at: Option<u64>,
+    /// The version of the keys in the last turn that has ended because its host was gone.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lost_turn: Option<View>,
     #[serde(skip)]
     pub participants: OrdMap<String, Participant>,
 }
@@ -262,7 +265,7 @@ impl Rollout {
     /// Halts the rollout, replacing any active halt. If newer values may have fixed the failure,
     /// and their try is due, the rollout continues instead, and `halt` is only stored in `ended_halt`.
     pub(crate) fn halt(&mut self, halt: Halt) {
-        if halt.fixed_at.is_some() && halt.retry_at().is_none() {
+        if halt.fixed_at.is_some() && !halt.outlasts_writes() {
             self.ended_halt = Some(halt);
             self.end_halt();
         } else {
@@ -293,6 +296,7 @@ impl Rollout {
     /// the change.
     pub fn finish(&mut self) {
         self.state = RolloutState::Idle;
+        self.lost_turn = None;
         self.update_participants(|participant| {
             if matches!(participant.installed.watch, Some(Watch::Observing { .. })) {
                 participant.installed.watch = None;

@@ -94,7 +94,16 @@ pub(in crate::coordinator) fn admit(
         }
         Some(blocker) => return queue.refuse(id, blocker),
     };
-    if !evidence.has_fresh_reports {
+    // A first install of the fleet's values takes nothing down, so it depends on no report.
+    let is_first_install = id.1.is_some_and(|group| {
+        let participant = before.participant(id.0, group);
+        participant.is_some_and(|participant| {
+            participant.is_idle()
+                && participant.failure().is_none()
+                && before.rollouts[group].wants_fleet_values(participant)
+        })
+    });
+    if !evidence.has_fresh_reports && !is_first_install {
         return queue.refuse(id, &Blocker::NewLeader);
     }
 

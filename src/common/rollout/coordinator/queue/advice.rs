@@ -67,11 +67,13 @@ impl Queue<'_> {
                 Blocker::Obstacle(Obstacle::Out { .. }) | Blocker::Replica { .. }
             );
 
+        let mut condition = None;
         let command = match blocker.host() {
-            // Suggest a release only for a host that has stopped reporting. Releasing one that is
+            // Suggest forgetting only a host that has stopped reporting. Ending the turn of one that is
             // still busy with its change would put two hosts out of service at once.
             Some(awaited) if waits_for_return && self.state.is_silent(awaited) => {
-                Some(format_command("rollout release", &[awaited], &[]))
+                condition = Some(format!("{awaited} is gone"));
+                Some(format_command("host forget", &[awaited], &[]))
             }
             Some(awaited) if needs_free_turn && is_stuck => {
                 Some(format_command("host drain", &[awaited], &[]))
@@ -100,6 +102,7 @@ impl Queue<'_> {
             is_stuck,
             command,
             consequence: describe_consequence(blocker),
+            condition,
         }
     }
 
@@ -150,6 +153,7 @@ impl Queue<'_> {
         match blocker {
             Blocker::ImpossibleMinimum { .. }
             | Blocker::FailingFollower { .. }
+            | Blocker::MissingVoter { .. }
             | Blocker::HasPrimary { .. }
             | Blocker::Obstacle(Obstacle::Recursive { .. }) => true,
             Blocker::Replica { prospect, .. } => *prospect == Prospect::Faulty,
@@ -185,9 +189,12 @@ impl Queue<'_> {
                 !ends_soon && (self.keeps_failing(host) || !self.is_progressing(host))
             }
             // These blockers clear when `host` finishes its turn or returns to service, so they are
-            // stuck only if `host` is making no progress.
+            // stuck only if `host` is making no progress. The turn of a silent host ends by itself.
             Blocker::Obstacle(Obstacle::Busy { host, .. } | Obstacle::Out { host, .. })
-            | Blocker::Canary { host } => !self.is_progressing(host),
+            | Blocker::Canary { host } => {
+                let has_expiring_turn = self.state.is_silent(host) && self.state.has_turn(host);
+                !has_expiring_turn && !self.is_progressing(host)
+            }
 
             // A service has failed after the change. Normally this wait ends, because the service
             // recovers or the rollout halts. But the rollout does not halt if hosts without the
@@ -303,6 +310,7 @@ fn describe_consequence(blocker: &Blocker) -> Option<String> {
         Blocker::LostService { host, .. } => {
             Some(format!("spreads a change that may have broken {host}"))
         }
+        Blocker::MissingVoter { .. } => Some(String::from("may cost the cluster's quorum")),
         Blocker::Replica { host, .. } => Some(format!("restarts the primary before {host}")),
         Blocker::HasPrimary { service, .. } => Some(format!(
             "withdraws the primary of {service} without a failover"

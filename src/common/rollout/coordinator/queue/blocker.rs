@@ -50,6 +50,10 @@ pub(super) enum Blocker {
     Canary {
         host: String,
     },
+    /// The waiting host is a voter, a turn has ended with its host, and the voter `host` is not live.
+    MissingVoter {
+        host: String,
+    },
     /// The waiting host is in its turn, and `host` is running `before-start`.
     BeforeStart {
         host: String,
@@ -122,6 +126,7 @@ impl Blocker {
             Self::Obstacle(obstacle) => obstacle.host(),
             Self::LastInstance { host, .. }
             | Self::Canary { host }
+            | Self::MissingVoter { host }
             | Self::BeforeStart { host }
             | Self::ChosenFirst { host }
             | Self::Replica { host, .. }
@@ -164,6 +169,7 @@ impl Blocker {
             }
             Self::UnknownRedundancy { .. } => "unknown-redundancy",
             Self::Canary { .. } => "canary",
+            Self::MissingVoter { .. } => "missing-voter",
             Self::BeforeStart { .. } => ListedBlocker::BEFORE_START,
             Self::ChosenFirst { .. } => "chosen-first",
             Self::Replica { .. } => "primary-last",
@@ -278,6 +284,10 @@ impl fmt::Display for Blocker {
                 write!(f, "{host} has the turn of the primary, which goes alone")
             }
             Self::UnknownPrimary => f.write_str("the next checks show which host is the primary"),
+            Self::MissingVoter { host } => write!(
+                f,
+                "a host was lost during its turn, so members wait until the voter {host} is back or replaced"
+            ),
             Self::BeforeStart { host } => write!(f, "{host} is running before-start"),
             Self::Canary { host } => write!(
                 f,

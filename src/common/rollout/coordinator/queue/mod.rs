@@ -6,6 +6,7 @@
 //! - `disruption` lists what may be keeping services down.
 //! - `safety` decides whether a request may begin despite those disruptions.
 //! - `turns` decides which turns of one rollout may run side by side.
+//! - `voters` keeps a change from costing the cluster's quorum.
 //! - `shortage` keeps as many instances of a service healthy as `minimum` requires.
 //! - `followers` blocks a withdrawal that a load balancer's hook cannot apply.
 //! - `first` holds a change back until the host that its author has chosen has passed.
@@ -35,6 +36,7 @@ mod retirement;
 mod safety;
 mod shortage;
 mod turns;
+mod voters;
 
 use std::collections::BTreeMap;
 

@@ -13,6 +13,7 @@ use oxetcd_fleet::rollout::{Cause, Group, ListAnnounced, Obstacle, Phase};
 
 use super::blocker::Blocker;
 use super::disruption::{Disruption, DisruptionKind, Hook, Waiter};
+use super::voters;
 use crate::coordinator::redundancy::{Member, Services, group_by_service};
 
 /// The context for checking whether a turn or a reboot may safely begin. It holds the rollout and
@@ -137,7 +138,8 @@ impl<'a> Safety<'a> {
             return blocker;
         }
 
-        self.check_updated_hosts(waiter)
+        voters::check_live(self.state, waiter)
+            .or_else(|| self.check_updated_hosts(waiter))
             .or_else(|| self.check_instances(planned, &others))
             .or_else(|| self.check_followers(planned, &others))
             .or_else(|| self.check_redundancy(waiter))

@@ -6,6 +6,7 @@ use oxetcd_fleet::rollout::{Obstacle, TurnStage};
 use super::blocker::Blocker;
 use super::disruption::{Disruption, Hook, Waiter};
 use super::safety::Safety;
+use super::voters;
 use crate::coordinator::rules::Rule;
 
 impl<'a> Safety<'a> {
@@ -43,10 +44,14 @@ impl<'a> Safety<'a> {
             return Some(to_busy(last));
         }
 
-        let canary = find_canary(planned, hook, &holders)?;
-        Rule::SingleCanary.applies().then(|| Blocker::Canary {
-            host: canary.to_owned(),
-        })
+        if let Some(canary) = find_canary(planned, hook, &holders)
+            && Rule::SingleCanary.applies()
+        {
+            return Some(Blocker::Canary {
+                host: canary.to_owned(),
+            });
+        }
+        voters::find_canary(self.state, planned, &holders).map(to_busy)
     }
 
     fn has_stalled_lock(&self, turn: &Disruption<'a>) -> bool {
@@ -56,7 +61,7 @@ impl<'a> Safety<'a> {
     }
 }
 
-/// Returns whether a turn on `host` cannot be expected to end, because its hook or its host is away.
+/// Returns whether a turn on `host` cannot be expected to end soon, because its hook or its host is away.
 pub(in crate::coordinator) fn is_stalled(
     state: &FleetState,
     host: &str,

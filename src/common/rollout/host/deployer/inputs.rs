@@ -22,9 +22,13 @@ pub struct Settings {
     pub healthy_for: Option<Duration>,
     /// The hold of the first host, in place of `healthy_for`.
     pub canary_healthy_for: Option<Duration>,
-    /// Whether even a first run needs a turn, because the hook has run with another key, is
-    /// starting on all hosts together, or has a `prepare`.
+    /// Whether even a first run with proven keys needs a turn, because the hook has run with another
+    /// key, or has a `before-start`.
     pub needs_first_turn: bool,
+    /// Whether a change of the cluster's keys has brought this version, and so to all hosts together.
+    pub is_from_change: bool,
+    /// Whether the hook has a `prepare` that has not passed on this host.
+    pub must_prepare: bool,
     /// Whether a first run is a change like any other: it takes a turn until its keys have passed on all
     /// hosts, and its rollback removes the new files. A site decides that by its units instead.
     pub guards_first_run: bool,
@@ -59,7 +63,7 @@ pub struct HostFacts {
     pub is_stale: bool,
     /// Whether the hook's key has a newer definition that this host cannot use.
     pub is_suspended: bool,
-    /// Whether the files are those of the last good values, because the latest ones are halted.
+    /// Whether the files are those of the last good values, because the latest ones must wait.
     pub has_fallen_back: bool,
     /// Whether the hook must restart to drop the safeguards of its previous version.
     pub has_finished_transition: bool,
@@ -100,12 +104,14 @@ pub enum Update {
 }
 
 /// The signs that the hook's service is running.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct ServiceProbe {
     /// The result of one run of `verify`, or `None` if the hook has none or it timed out.
     pub passes: Option<bool>,
     /// Whether an affected service is announced. This is irrelevant if `verify` passes.
     pub is_announced: bool,
+    /// Whether a first run could disturb a unit that runs, whatever its health.
+    pub may_disturb: bool,
 }
 
 /// The results of a trial's steps. Each [`Step`](super::Step) names the fields that it sets.

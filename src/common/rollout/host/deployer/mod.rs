@@ -9,7 +9,7 @@
 //! - `refresh` puts changed expiring keys in force without a turn.
 //! - `repair` restores files without a turn.
 //! - `drift` keeps drift from restarting a service's only healthy instance.
-//! - `first_run` decides whether a new hook has a service to protect.
+//! - `first_run` decides whether a first install needs a turn, and which keys it gets.
 //! - `cutoff` decides whether a change is to blame for a loss of contact with the cluster.
 //! - `reports` derives what the cluster is told.
 //! - `succession` ends a version of the hook.
@@ -253,17 +253,14 @@ impl Deployer {
             self.order.note_report();
         }
 
+        let has_news = self.machine.has_never_passed()
+            && (response.as_ref()).is_ok_and(|response| self.first_run.learn(response));
+
         let owed = self.find_owed_restart();
         self.machine.responded(response, now);
         self.drift.forget_result();
         self.follow_restart(owed.as_ref());
-
-        let proven = self
-            .machine
-            .queue_status()
-            .and_then(|status| status.proven.clone());
-        if self.machine.has_never_passed() && proven.is_some() && proven != self.first_run.proven {
-            self.first_run.proven = proven;
+        if has_news {
             self.update_target();
         }
     }

@@ -200,8 +200,12 @@ impl Deployer {
 
     /// Returns whether the hook needs a new clearance.
     pub(super) fn needs_clearance(&mut self, facts: &HostFacts, now: Instant) -> bool {
-        // A rollback needs no cluster, and the last good values of a halted rollout need no order.
-        if facts.stop.is_some() || self.is_rolling_back() || facts.has_fallen_back {
+        // The last good values need no order, and a rollback needs no cluster.
+        if facts.has_fallen_back {
+            self.order = OrderGate::default();
+            return false;
+        }
+        if facts.stop.is_some() || self.is_rolling_back() {
             self.order.poll_at = None;
             return false;
         }
@@ -242,6 +246,11 @@ impl Deployer {
             Some(Deferral::RollBack)
         } else if clearance.must_return_turn && self.can_return_turn(facts) {
             Some(Deferral::ReturnTurn)
+        } else if self.may_join_fleet()
+            && self.machine.is_between_changes()
+            && self.machine.queue_status().is_none()
+        {
+            Some(Deferral::Register)
         } else {
             Some(Deferral::Wait)
         }

@@ -364,6 +364,7 @@ fn lost_files_restart_only_a_service_that_is_down_on_a_host_that_is_not_drained(
 
         assert!(matches!(host.next(), Task::ProbeService));
         let probe = ServiceProbe {
+            may_disturb: false,
             passes: Some(passes),
             is_announced: false,
         };

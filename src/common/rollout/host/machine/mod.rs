@@ -127,6 +127,8 @@ pub(crate) enum Deferral {
     /// Restore the files from before the superseded change, which does not count as failed.
     RollBack,
     ReturnTurn,
+    /// Tell the cluster of the wait once, because its response names the last good keys.
+    Register,
     Wait,
 }
 
@@ -540,7 +542,8 @@ impl Machine {
 
         match self.deferral {
             Some(Deferral::RollBack) => return Some(Action::RollBack),
-            Some(Deferral::ReturnTurn) => {
+            Some(Deferral::Register) if self.reported.is_some() => return None,
+            Some(Deferral::ReturnTurn | Deferral::Register) => {
                 // A later rollback would restart the service without a turn. Save that first.
                 if let Progress::Changing(attempt) = &mut self.progress
                     && !attempt.has_returned_turn

@@ -38,6 +38,12 @@ impl Machine {
         self.facts.has_never_passed
     }
 
+    /// Returns whether a first install that needed no turn is unfinished.
+    pub(crate) fn is_installing(&self) -> bool {
+        let unfinished = self.progress.unfinished();
+        unfinished.is_some_and(|attempt| attempt.is_new)
+    }
+
     /// Returns the index of the keys that the host should apply, if it knows any.
     pub(crate) fn find_target_index(&self) -> Option<u64> {
         Some(self.target.as_ref()?.view.index)

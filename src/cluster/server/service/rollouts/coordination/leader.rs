@@ -324,6 +324,7 @@ impl LeaderCoordinator {
             now: self.started.elapsed(),
             unix_time: unix_time(),
             hosts: &fleet.hosts,
+            voters: &self.list_voters(),
             list_announcements: &|directory| store.list_announcements(directory),
             find_failing_follower: &|key| fleet.find_failing_follower(key),
             holds_reboot_lock: &|host| holds_reboot_lock(store, host),
@@ -331,6 +332,13 @@ impl LeaderCoordinator {
             hook_reports: current.hooks.observe(store, &self.reports),
         };
         current.coordinator.decide(state, &observed, request)
+    }
+
+    fn list_voters(&self) -> Vec<String> {
+        let applied = self.handle.applied();
+        let members = applied.store.members();
+        let voters = members.filter(|member| applied.is_voter(member.id));
+        voters.map(|member| member.name.clone()).collect()
     }
 
     /// Commits one Raft log entry of a coordinator decision.

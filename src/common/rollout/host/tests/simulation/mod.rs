@@ -5,7 +5,8 @@
 //!
 //! Its hosts announce nothing, and crash at every step. `health` adds the
 //! services and the balancer on which the coordinator decides. `site` adds `after`, retirement and the verdicts of jobs.
-//! `guards` adds expiring keys, edits of the command, and a new hook.
+//! `guards` adds expiring keys, edits of the command, and a new hook. `churn` adds hosts that come and go, and changes
+//! that cut their host off.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -17,6 +18,7 @@ use self::seeds::{Seeds, all_seeds};
 use super::*;
 use crate::coordinator::Coordinator;
 
+mod churn;
 mod guards;
 mod health;
 mod process;

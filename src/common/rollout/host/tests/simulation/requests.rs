@@ -107,6 +107,7 @@ impl World {
             now: Duration::from_millis(self.now),
             unix_time: self.now / 1000,
             hosts: &BTreeMap::new(),
+            voters: &[],
             list_announcements: &|_| Vec::new(),
             find_failing_follower: &|_| None,
             history: &KeyLog::default(),

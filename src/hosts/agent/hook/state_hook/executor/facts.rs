@@ -23,10 +23,9 @@ pub(super) fn start_deployer(applier: &Applier) -> Deployer {
         healthy_for: plan.hook.healthy_for,
         canary_healthy_for: site
             .map_or(plan.hook.canary_healthy_for, |site| site.canary_healthy_for),
-        needs_first_turn: record.had_other_key
-            || plan.is_from_change
-            || plan.must_prepare(record)
-            || must_migrate,
+        needs_first_turn: record.had_other_key || must_migrate,
+        is_from_change: plan.is_from_change,
+        must_prepare: plan.must_prepare(record),
         guards_first_run: site.is_none(),
         names_units: !plan.hook.list_loaded_units().is_empty(),
         watches_restarts: plan.hook.restarts_units() && has_systemd(),

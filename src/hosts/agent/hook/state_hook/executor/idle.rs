@@ -66,10 +66,11 @@ impl TurnContext {
         else {
             return sleep_until(until).await;
         };
-        // Omit `proven`, a digest of possibly secret values. The status is sent in the URL, which a
+        // Omit the digests of possibly secret values. The status is sent in the URL, which a
         // proxy could log.
         let known = QueueStatus {
             proven: None,
+            last_good: None,
             ..known.clone()
         };
 

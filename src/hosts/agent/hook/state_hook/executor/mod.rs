@@ -7,6 +7,7 @@ mod drift;
 mod expiring;
 mod facts;
 mod failures;
+mod first_install;
 mod idle;
 mod orders;
 mod packages;
@@ -196,6 +197,7 @@ impl Executor {
                 }
                 Task::AskOrder => {
                     Box::pin(self.ask_order(&facts)).await;
+                    Box::pin(self.choose_first_release()).await;
                     has_new_clearance = true;
                 }
                 Task::Run(mut trial) => Box::pin(self.run_trial(&mut trial)).await,
@@ -355,7 +357,7 @@ impl Executor {
 
     /// Stores the newly rendered files `latest` as the next files to apply, with two exceptions:
     ///
-    /// - If identical files were deferred because the rollout is halted, `latest` is deferred too.
+    /// - If identical files were deferred for a first install, `latest` is deferred too.
     /// - Otherwise, if the cluster was replaced by one that lacks the hook's keys, `latest` is
     ///   discarded.
     async fn accept(&mut self, mut latest: Prepared) {
@@ -491,7 +493,7 @@ impl Executor {
         self.deployer.describe(facts, is_outdated, Instant::now());
     }
 
-    /// Returns the rendering of the latest keys, even if a halt has deferred it.
+    /// Returns the rendering of the latest keys, even if a first install has deferred it.
     fn find_latest(&self) -> Option<&Prepared> {
         self.turn.deferred.as_ref().or(self.prepared.as_ref())
     }

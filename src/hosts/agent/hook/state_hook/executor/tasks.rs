@@ -1,9 +1,8 @@
 //! Carries out the deployer's tasks between trials: requests and repairs.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use oxetcd_fleet::rollout::{Obstacle, Request, RolloutStep};
-use oxetcd_rollout::host::Status;
+use oxetcd_fleet::rollout::Request;
 use oxetcd_rollout::host::deployer::RepairResult;
 
 use super::Executor;
@@ -11,46 +10,13 @@ use crate::hook::install::deploy::ApplyError;
 use crate::hook::install::site::in_place;
 use crate::hook::record::drift::save_edits;
 
-/// The pause before a new host gives up the last good values, if the halt blocks those too.
-const FALLBACK_PAUSE: Duration = Duration::from_secs(1);
-
 impl Executor {
     pub(super) async fn take_step(&mut self, request: Request) {
-        let is_ask = matches!(request.step, RolloutStep::Ask { .. });
         self.turn
             .take_step(&self.applier, &mut self.deployer, request)
             .await;
         Box::pin(self.forgo_refused_turns()).await;
-
-        let status = self.deployer.machine().status();
-        if is_ask && matches!(status, Status::Waiting(Obstacle::Halted { .. })) {
-            Box::pin(self.fall_back()).await;
-        }
-    }
-
-    /// Falls back to the last key values that rolled out successfully. A new host does this while
-    /// the rollout of the current values is halted.
-    async fn fall_back(&mut self) {
-        self.turn.lacks_last_good = false;
-        if let Some(present) = self.turn.deferred.take() {
-            // An earlier call switched to the last good values, but the halt blocks those too.
-            // Switch back to the current values.
-            self.prepared = Some(present);
-            // Pause, so that the hook does not switch between the two versions in a busy loop.
-            tokio::time::sleep(FALLBACK_PAUSE).await;
-            return self.observe().await;
-        }
-
-        if self.claims.get().is_some()
-            && let Some(present) = &self.prepared
-            && let Some(prepared) = self
-                .turn
-                .render_last_good(&self.applier, &self.deployer, present)
-                .await
-        {
-            self.turn.deferred = self.prepared.replace(prepared);
-            self.observe().await;
-        }
+        Box::pin(self.choose_first_release()).await;
     }
 
     /// Writes missing or externally edited output files again, without running the hook's command.

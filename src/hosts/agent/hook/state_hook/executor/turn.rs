@@ -2,7 +2,6 @@
 //! cluster. Also checks whether the hook's service is running before a change.
 
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::sync::Semaphore;
@@ -16,7 +15,6 @@ use oxetcd_fleet::rollout::{
 };
 use oxetcd_hookfile::schema::site::SiteSettings;
 use oxetcd_rollout::host::deployer::{Deployer, ServiceProbe, Trial};
-use oxetcd_rollout::host::release::{Facts, TurnScope};
 
 use super::packages::is_any_missing;
 use super::turnless::Exclusion;
@@ -24,12 +22,9 @@ use crate::hook::install::deploy::survival::read_named_units;
 use crate::hook::install::deploy::{Applier, ApplyError, request_or_postpone};
 use crate::hook::install::site::in_place::stays_down;
 use crate::hook::install::units::has_running_unit;
-use crate::hook::keys::rewind::read_past;
 use crate::hook::plan::state::StatePlan;
 use crate::hook::record::registration::{REQUEST_TIMEOUT, Registration};
-use crate::hook::record::release::Release;
 use crate::hook::render::prepare::{Prepared, SourceCheck};
-use crate::hook::render::release::ReleaseRendering;
 use crate::hook::state_hook::service_names::ServiceNames;
 use crate::hook::status::notify::Notify;
 use crate::services::{announces_any, list_announced, list_reported};
@@ -61,15 +56,10 @@ pub(super) struct TurnContext {
     refusal: Option<String>,
     /// The step that failed during the last change, such as `verify`, and that step's output.
     pub(super) failure: Option<StepFailure>,
-    /// The files rendered from the latest keys, saved for later because their rollout is halted.
-    ///
-    /// A new host that joins a halted rollout first applies the last values that rolled out
-    /// successfully. This field is set only during that fallback.
+    /// The files rendered from the latest keys, while a first install gets the last good ones instead.
     pub(super) deferred: Option<Prepared>,
-    /// Whether this host joined a halted rollout, and could not fall back to the last good key
-    /// values. This happens if those values cannot be read, or if they include a different
-    /// definition of this hook.
-    pub(super) lacks_last_good: bool,
+    /// The time at which the last good keys could not be read, if that is still so.
+    pub(super) lacked_last_good_at: Option<Instant>,
     /// Whether the last trial of a site's hook ran only checks, which proves no change for others.
     pub(super) has_only_checked: bool,
     /// Whether a turn with the latest files would interrupt no unit.
@@ -100,7 +90,7 @@ impl TurnContext {
             refusal: None,
             failure: None,
             deferred: None,
-            lacks_last_good: false,
+            lacked_last_good_at: None,
             has_only_checked: false,
             only_reloads: false,
             exclusion: None,
@@ -110,6 +100,7 @@ impl TurnContext {
     pub(super) fn to_facts(&self, applier: &Applier) -> HookFacts {
         let Applier { plan, record, .. } = applier;
         let site = plan.hook.site.as_ref();
+        let limit = (plan.spec.timeout).map(|limit| limit.saturating_add(plan.verify_timeout()));
         HookFacts {
             keys: plan.list_watched_keys(),
             source_keys: plan.hook.list_source_keys(),
@@ -121,6 +112,7 @@ impl TurnContext {
             },
             min_healthy: plan.hook.min_healthy,
             pace: site.map(SiteSettings::to_pace),
+            limit_seconds: limit.map(|limit| limit.as_secs()),
             has_command: Some(!plan.spec.words.is_empty()),
             must_prepare: plan.must_prepare(record),
             only_reloads: self.only_reloads,
@@ -272,56 +264,11 @@ impl TurnContext {
         deployer.responded(response, Instant::now());
     }
 
-    /// Renders the last key values that rolled out successfully, if the hook can apply them.
-    pub(super) async fn render_last_good(
-        &mut self,
-        applier: &Applier,
-        deployer: &Deployer,
-        present: &Prepared,
-    ) -> Option<Prepared> {
-        let Applier { plan, client, .. } = applier;
-        let good = deployer.machine().queue_status()?.last_good.as_ref()?;
-        // Do not fall back to the last good values if the hook has no templates. Its command reads
-        // the keys itself, so it would still get the values that halted the rollout.
-        if !plan.has_templates() {
-            return None;
-        }
-
-        let past = read_past(client, &plan.watched_subjects(), good, plan.turn_scope()).await;
-        let Some(tree) = past.filter(|tree| !plan.is_outdated_in(tree)) else {
-            self.lacks_last_good = true;
-            return None;
-        };
-
-        // If expiring keys take turns, they belong to the last good version too.
-        let past_facts = Facts(tree.list_facts());
-        let (facts, keys) = match plan.turn_scope() {
-            TurnScope::Releases => (applier.keys.newest_facts()?, &present.basis.as_ref()?.tree),
-            TurnScope::Everything => (&past_facts, &tree),
-        };
-        let rendering = ReleaseRendering {
-            plan,
-            release: Arc::new(Release::capture(plan, &tree)),
-            facts,
-            present: Some(keys),
-            index: good.index,
-        };
-        let prepared = Box::pin(rendering.render(client)).await;
-        if prepared.files.is_err() || prepared.hold.is_some() {
-            return None;
-        }
-
-        applier.runner.output.learn_secrets(&prepared.secrets);
-        applier.log(&format!(
-            "the present state is halted; applying that of index {}",
-            good.index
-        ));
-        Some(prepared)
-    }
-
     pub(super) fn explain_wait(&self, obstacle: &Obstacle) -> String {
         match obstacle.advice() {
-            _ if matches!(obstacle, Obstacle::Halted { .. }) && self.lacks_last_good => {
+            _ if matches!(obstacle, Obstacle::Halted { .. })
+                && self.lacked_last_good_at.is_some() =>
+            {
                 format!(
                     "{obstacle}, and the last state that passed cannot be read from the cluster"
                 )
@@ -352,7 +299,23 @@ pub(super) async fn probe_liveness(applier: &mut Applier) -> ServiceProbe {
     ServiceProbe {
         passes,
         is_announced,
+        may_disturb: Box::pin(may_disturb(applier)).await,
     }
+}
+
+/// Returns whether a first install could restart a unit that runs, without naming it in `services`.
+async fn may_disturb(applier: &Applier) -> bool {
+    let Applier { plan, record, .. } = applier;
+    let must_prepare = plan.must_prepare(record);
+    if !record.has_never_passed() || !(plan.is_from_change || must_prepare) {
+        return false;
+    }
+
+    // A change brings its `prepare` to running hosts, where a package may restart another service.
+    let may_restart_others = plan.is_from_change
+        && must_prepare
+        && announces_any(&applier.client, None).await.unwrap_or(true);
+    may_restart_others || has_running_unit(&plan.hook).await
 }
 
 /// Returns whether the service sets no `at-once`, is new on this host, and interrupts no unit here.

@@ -328,6 +328,7 @@ impl World {
                 }
                 Task::ProbeService => {
                     let probe = ServiceProbe {
+                        may_disturb: false,
                         passes: Some(self.is_service_live),
                         is_announced: false,
                     };
@@ -496,6 +497,7 @@ impl World {
             now: Duration::from_millis(self.now),
             unix_time: self.now / 1000,
             hosts: &BTreeMap::new(),
+            voters: &[],
             list_announcements: &|_| Vec::new(),
             find_failing_follower: &|_| None,
             history: &KeyLog::default(),

@@ -75,7 +75,7 @@ const PINNED: &[PinnedSeed] = &[
         situations: &["primary moves"],
     },
     PinnedSeed {
-        seed: 21_905,
+        seed: 7,
         case: "a host that stays down rejects a later change",
         situations: &["trial: rejection", "trial: host is down"],
     },

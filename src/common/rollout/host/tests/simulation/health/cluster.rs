@@ -254,6 +254,7 @@ impl World {
             now: Duration::from_millis(self.now),
             unix_time: self.now / SECOND,
             hosts: &self.cluster.reports,
+            voters: &[],
             list_announcements: &|directory| self.list_announcements(directory),
             find_failing_follower: &|key| {
                 let is_failing = self.balancer.is_failing && key.starts_with("services/web/");

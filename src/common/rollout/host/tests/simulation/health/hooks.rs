@@ -298,8 +298,8 @@ impl World {
             names_services: self.names_services(id),
             healthy_for: deployment.healthy_for.map(Duration::from_millis),
             is_from_key: deployment.is_from_key,
-            needs_first_turn: deployment.is_from_key && is_edit
-                || deployment.pace.is_some_and(|pace| pace.has_before_start),
+            is_from_change: deployment.is_from_key && is_edit,
+            needs_first_turn: deployment.pace.is_some_and(|pace| pace.has_before_start),
             ..Settings::default()
         };
 
@@ -374,6 +374,7 @@ impl World {
                 Task::ProbeService => {
                     let mut affected = self.list_affected(id).into_iter();
                     let probe = ServiceProbe {
+                        may_disturb: false,
                         passes: self.probe_service(id),
                         is_announced: affected
                             .any(|instance| self.instances[instance].deadline.is_some()),

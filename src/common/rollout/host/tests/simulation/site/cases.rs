@@ -68,12 +68,12 @@ const PINNED: &[PinnedSeed] = &[
         situations: &["wait: predecessor that leaves this host"],
     },
     PinnedSeed {
-        seed: 2,
+        seed: 0,
         case: "an undo waits for a successor that is still in its turn",
         situations: &["wait: successor that still tries the undone value"],
     },
     PinnedSeed {
-        seed: 58,
+        seed: 3,
         case: "newer keys interrupt a first run",
         situations: &["wait: unfinished first run"],
     },

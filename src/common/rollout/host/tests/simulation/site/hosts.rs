@@ -219,7 +219,7 @@ impl World {
             },
             is_from_key: true,
             healthy_for: Some(Duration::ZERO),
-            needs_first_turn: facts.must_prepare,
+            must_prepare: facts.must_prepare,
             ..Settings::default()
         };
 
@@ -325,6 +325,7 @@ impl World {
                 Task::Run(trial) => self.begin_trial(host, service, trial),
                 Task::ProbeService => {
                     let probe = ServiceProbe {
+                        may_disturb: false,
                         passes: Some(false),
                         is_announced: false,
                     };

@@ -106,6 +106,7 @@ impl World {
             now: Duration::from_millis(self.now),
             unix_time: self.now / SECOND,
             hosts: &self.member.hosts,
+            voters: &[],
             list_announcements: &|directory| {
                 let keys = self.member.list_announced(directory);
                 keys.into_iter().map(to_announcement).collect()

@@ -1,0 +1,121 @@
+//! Ends the turn of a host that is gone: one that has powered off, has stayed silent for the time
+//! limits of its hook, or is forgotten.
+//!
+//! The change may be the reason why the host is gone. So the rollout halts, unless another host has
+//! passed the change and no other turn was lost with it. In either case, no voter takes a turn until
+//! all voters are live.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use oxetcd_fleet::rollout::Group;
+use oxetcd_fleet::rollout::state::{FleetState, Halt, Participant, Rollout};
+
+use super::backoff;
+use super::observations::Evidence;
+use super::rules::Rule;
+use super::timers::{Timer, Timers};
+
+/// The time limit of a hook that states none: the defaults of `timeout` and `verify-timeout`.
+const DEFAULT_LIMIT: Duration = Duration::from_secs(330);
+
+/// Ends the turns of the hosts that have powered off, or have been silent for too long.
+pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &mut Timers) {
+    note_voters(state, evidence);
+
+    let before = state.clone();
+    for (host, _) in before.hosts.iter().filter(|(_, record)| record.is_silent) {
+        let report = evidence.observed.hosts.get(host);
+        let powered_off_at = report
+            .filter(|report| report.has_powered_off)
+            .map(|report| (evidence.observed.unix_time).saturating_sub(report.age.as_secs()));
+
+        for (group, participant) in before.hooks_of(host).filter(|(_, hook)| hook.has_turn()) {
+            let limit = participant.hook.limit_seconds;
+            let limit = limit.map_or(DEFAULT_LIMIT, Duration::from_secs);
+
+            // After the next boot, a request for a turn can arrive before the host's first report.
+            if powered_off_at >= Some(participant.attempt.began.at) {
+                end_turn(state, evidence, (host, group), "powered off");
+            } else if timers.elapsed(Timer::SilentTurn(group.clone(), host.clone())) >= limit {
+                end_turn(state, evidence, (host, group), "fell silent");
+            }
+        }
+    }
+}
+
+/// Ends the turn of `host`, if it has one, and halts the rollout if the change may be to blame.
+/// `event` says what has happened to the host.
+pub(super) fn end_turn(
+    state: &mut FleetState,
+    evidence: &Evidence<'_>,
+    (host, group): (&str, &Group),
+    event: &str,
+) {
+    let revision = state.next_revision();
+    let Some(rollout) = state.rollouts.get_mut(group) else {
+        return;
+    };
+    let holder = rollout.participants.get(host);
+    let Some(mut holder) = holder.filter(|holder| holder.has_turn()).cloned() else {
+        return;
+    };
+
+    // A failure has been judged already, and a turn that is only assumed says nothing about a change.
+    if holder.has_open_attempt() {
+        if may_be_cause(rollout, &holder) && Rule::LostTurnHalts.applies() {
+            let observed = evidence.observed;
+            let reason = format!("the host {event} during its turn");
+            let mut halt = Halt {
+                revision,
+                ..rollout.describe_halt(host, &holder.attempt.view, &reason, observed.unix_time)
+            };
+            // The halt of a first run ends at any other host's success, which cannot explain a loss.
+            halt.hook.is_new = false;
+
+            let backoff = backoff::count_loss(group, rollout, &holder, &halt, observed.history);
+            halt.backoff = Some(backoff);
+            rollout.begin_halt(halt);
+        }
+        rollout.lost_turn = Some(holder.attempt.view.clone());
+    }
+
+    // The new revision outdates the requests of that turn, so a host that returns needs another.
+    let is_assumed = holder.is_unconfirmed();
+    holder.release();
+    holder.revision = revision;
+    rollout.participants.insert(host.to_owned(), holder);
+
+    if !is_assumed {
+        state.missing_voter = find_missing_voter(evidence);
+    }
+}
+
+/// Returns whether the change that `holder` was applying must be blamed for the loss of that host.
+fn may_be_cause(rollout: &Rollout, holder: &Participant) -> bool {
+    let view = &holder.attempt.view;
+    let changes_only_keys = !holder.is_edit(view) && holder.owed_restart().is_none();
+    let has_passed =
+        rollout.has_tried(holder, view) || changes_only_keys && rollout.is_known_good(view);
+
+    let earlier = rollout.lost_turn.as_ref();
+    !has_passed || earlier.is_some_and(|earlier| earlier.has_values_of(view))
+}
+
+/// Records which hosts are voters, and ends their wait once all of them are live.
+fn note_voters(state: &mut FleetState, evidence: &Evidence<'_>) {
+    // Leave unused records as they are, which keeps them out of snapshots.
+    if !state.rollouts.is_empty() {
+        state.voters = BTreeSet::from_iter(evidence.observed.voters.iter().cloned());
+    }
+
+    if state.missing_voter.is_some() {
+        state.missing_voter = find_missing_voter(evidence);
+    }
+}
+
+fn find_missing_voter(evidence: &Evidence<'_>) -> Option<String> {
+    let observed = evidence.observed;
+    let mut voters = observed.voters.iter();
+    voters.find(|voter| observed.is_missing(voter)).cloned()
+}

@@ -1,0 +1,239 @@
+//! The turn of a host that is gone.
+
+use std::time::Duration;
+
+use oxetcd_fleet::rollout::history::KeyChange;
+
+use super::site::*;
+use crate::coordinator::ObservedHost;
+
+const LIMIT: u64 = 40;
+
+/// The ways in which the coordinator learns that a host is gone.
+const DEPARTURES: [fn(&mut Site, &str); 3] = [power_off, stay_silent, forget];
+
+/// Returns a site whose hosts report, and allow three turns. Those whose names begin with `m` are voters.
+fn reporting(hosts: &str) -> Site {
+    let mut site = Site::new("");
+    site.facts.limit_seconds = Some(LIMIT);
+    for host in hosts.split_whitespace() {
+        site.reports.insert(host.into(), ObservedHost::default());
+        site.voters
+            .extend(host.starts_with('m').then(|| host.into()));
+        site.pass(&format!("{host}/wide"), 1);
+    }
+    site.wait(1);
+    site
+}
+
+fn power_off(site: &mut Site, host: &str) {
+    site.reports
+        .get_mut(host)
+        .expect("a report")
+        .has_powered_off = true;
+    site.wait(1);
+}
+
+fn stay_silent(site: &mut Site, host: &str) {
+    site.switch_off(host);
+    site.wait(LIMIT);
+}
+
+fn forget(site: &mut Site, host: &str) {
+    site.reports.remove(host);
+    site.apply(&Change::Forget(host.to_owned()));
+}
+
+/// Writes `key`, which brings the keys to the version `index`.
+fn write(site: &mut Site, key: &str, index: u64) {
+    let change = KeyChange {
+        since: index - 1,
+        is_write: true,
+        undo_on_failure: true,
+        ..KeyChange::default()
+    };
+    site.history.append(change, &format!("/app/{key}"), index);
+    site.wait(1);
+}
+
+/// Asks for a turn, and returns the kind of the blocker, which is empty if the turn is granted.
+fn find_blocker(site: &mut Site, hook: &str, keys: u64) -> String {
+    site.ask(hook, keys);
+    site.blocker.kind.clone()
+}
+
+#[test]
+fn a_silent_host_keeps_its_turn_until_the_limit_and_that_wait_is_not_stuck() {
+    let mut site = reporting("a b");
+    assert_eq!(site.ask("a/wide", 2), "ok");
+    site.switch_off("a");
+    site.wait(LIMIT - 1);
+    assert_eq!(find_blocker(&mut site, "b/wide", 2), "canary");
+    assert!(!site.blocker.is_stuck);
+
+    // A report begins the limit again.
+    site.reports.get_mut("a").expect("a report").age = Duration::ZERO;
+    site.wait(1);
+    site.switch_off("a");
+    site.wait(LIMIT - 1);
+    assert!(!site.is_halted());
+    site.wait(1);
+    assert!(site.is_halted());
+}
+
+#[test]
+fn a_power_off_does_not_end_a_turn_of_the_next_boot() {
+    let mut site = reporting("a b");
+    power_off(&mut site, "a");
+    site.wait(30);
+    site.reports.get_mut("a").expect("a report").age = Duration::from_secs(30);
+
+    assert_eq!(site.ask("a/wide", 2), "ok");
+    site.wait(1);
+    assert!(site.table.state().has_turn("a") && !site.is_halted());
+}
+
+#[test]
+fn the_loss_of_the_canary_fails_the_change_and_undoes_it() {
+    for leave in DEPARTURES {
+        let mut site = reporting("a b");
+        write(&mut site, "port", 2);
+        assert_eq!(site.ask("a/wide", 2), "ok");
+        leave(&mut site, "a");
+
+        assert_eq!(find_blocker(&mut site, "b/wide", 2), "halted");
+        assert_eq!(site.undone, [1]);
+    }
+}
+
+#[test]
+fn a_change_that_has_passed_survives_one_loss_but_not_two() {
+    for leave in DEPARTURES {
+        let mut site = reporting("a b c d");
+        site.update("a/wide", 2);
+        assert_eq!(site.ask("b/wide", 2), "ok");
+        leave(&mut site, "b");
+        assert!(!site.is_halted());
+
+        assert_eq!(site.ask("c/wide", 2), "ok");
+        leave(&mut site, "c");
+        assert_eq!(find_blocker(&mut site, "d/wide", 2), "halted");
+    }
+}
+
+#[test]
+fn only_a_correction_ends_the_halt_of_a_host_that_is_gone() {
+    for leave in DEPARTURES {
+        for has_failed in [false, true] {
+            let mut site = reporting("a b");
+            write(&mut site, "port", 2);
+            assert_eq!(site.ask("a/wide", 2), "ok");
+            if has_failed {
+                site.report_failure("a/wide", 2, Phase::RolledBack);
+            }
+            leave(&mut site, "a");
+
+            write(&mut site, "other", 3);
+            site.apply(&Change::Probe(group("wide")));
+            assert_eq!(find_blocker(&mut site, "b/wide", 3), "halted");
+
+            write(&mut site, "port", 4);
+            assert_eq!(find_blocker(&mut site, "b/wide", 3), "halted");
+            assert_eq!(site.ask("b/wide", 4), "ok");
+        }
+    }
+}
+
+#[test]
+fn the_halt_of_a_new_hook_outlasts_its_forgotten_canary() {
+    let mut site = Site::new("");
+    site.facts.has_never_passed = true;
+    site.fail("a", 1, Phase::RolledBack);
+    assert_eq!(site.ask("b", 1), HALTED);
+
+    forget(&mut site, "a");
+    assert_eq!(site.ask("b", 1), HALTED);
+}
+
+#[test]
+fn a_halt_outlasts_the_last_host_until_its_correction() {
+    let mut site = reporting("a");
+    write(&mut site, "port", 2);
+    assert_eq!(site.ask("a/wide", 2), "ok");
+    forget(&mut site, "a");
+    assert!(site.is_halted());
+
+    write(&mut site, "port", 3);
+    assert!(site.overview().rollouts.is_empty());
+}
+
+#[test]
+fn a_host_that_returns_needs_a_new_turn() {
+    let mut site = reporting("a b c");
+    site.update("a/app", 2);
+    assert_eq!(site.ask("b/app", 2), "ok");
+    let seen = site.revision();
+    stay_silent(&mut site, "b");
+    assert_eq!(site.ask("c/app", 2), "ok");
+
+    site.reports.insert("b".into(), ObservedHost::default());
+    let resume = ask(view(2, "2"), Condition::Unfinished);
+    let late = site.to_change("b/app", seen, resume.clone());
+    assert_eq!(site.apply(&late), "outdated");
+    assert_ne!(site.send("b/app", resume.clone()), "ok");
+    site.pass("c/app", 2);
+    assert_eq!(site.send("b/app", resume), "ok");
+}
+
+#[test]
+fn after_a_loss_only_workers_go_on_until_all_voters_are_live() {
+    for leave in DEPARTURES {
+        let mut site = reporting("m1 m2 m3 w1 w2");
+        site.update("w1/wide", 2);
+        assert_eq!(site.ask("m1/wide", 2), "ok");
+        leave(&mut site, "m1");
+
+        for hook in ["m2/wide", "m2/other"] {
+            assert_eq!(find_blocker(&mut site, hook, 2), "missing-voter");
+            assert!(site.blocker.is_stuck);
+        }
+        site.update("w2/wide", 2);
+
+        site.voters[0] = "m4".into();
+        site.reports.insert("m4".into(), ObservedHost::default());
+        assert_eq!(site.ask("m2/wide", 2), "ok");
+    }
+}
+
+#[test]
+fn the_first_voter_goes_without_another_even_after_a_worker_has_passed() {
+    let mut site = reporting("m1 m2 m3 w1 w2");
+    site.update("w1/wide", 2);
+    assert_eq!(site.ask("m1/wide", 2), "ok");
+    assert_eq!(find_blocker(&mut site, "m2/wide", 2), "busy");
+    assert_eq!(site.ask("w2/wide", 2), "ok");
+
+    site.pass("m1/wide", 2);
+    assert_eq!([site.ask("m2/wide", 2), site.ask("m3/wide", 2)], ["ok"; 2]);
+}
+
+#[test]
+fn the_assumed_turn_of_a_dead_host_ends_after_a_restore_and_halts_nothing() {
+    let mut site = reporting("a b");
+    site.reports.remove("a");
+    site.recover(100, 100);
+    site.pass("b/wide", (100, "1"));
+    assert_ne!(site.ask("b/wide", 101), "ok");
+
+    site.wait(LIMIT + 1);
+    assert_eq!(site.ask("b/wide", 101), "ok");
+}
+
+#[test]
+fn a_host_that_has_reported_is_silent_after_all_members_have_lost_their_reports() {
+    let mut site = reporting("a b");
+    assert_eq!(site.ask("a/wide", 2), "ok");
+    site.reports.remove("a");
+    site.wait(LIMIT + 1);
+    assert!(site.is_halted());
+}

@@ -72,7 +72,7 @@ const PINNED: &[PinnedSeed] = &[
         situations: &["edited hook", "trial: host is down"],
     },
     PinnedSeed {
-        seed: 38_771,
+        seed: 69,
         case: "a host that is set aside keeps crashing",
         situations: &["trial: crash loop", "wait: set aside"],
     },

@@ -292,7 +292,7 @@ case_patroni() { # optional
   patroni_check_running
   within 30 patroni_guide patroni/status
   is 401 host_run h1 "curl -s -o /dev/null -w '%{http_code}' -X POST http://$(host_address h1):8008/reload"
-  touch "$HOSTS_STATE/h1/ready-patroni"
+  touch "$HOSTS_STATE/ready-patroni"
 }
 
 # Each host is the primary in one of the first three rounds. Later rounds take the primary that Patroni has chosen.

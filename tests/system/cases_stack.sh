@@ -156,7 +156,7 @@ stack_end() {
 }
 
 # stack_mark_ready: let tests/system/run take these hosts for later scenarios, if it keeps them.
-stack_mark_ready() { touch "$HOSTS_STATE/h1/ready-stack"; }
+stack_mark_ready() { touch "$HOSTS_STATE/ready-stack"; }
 
 case_stack() { # optional
   stack_make_fleet

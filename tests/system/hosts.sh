@@ -369,5 +369,6 @@ hosts_end() {
     [ ! -d "$folder" ] || host_end "$(basename "$folder")"
   done
   ip link del "$HOSTS_BRIDGE" 2>/dev/null || true
+  rm -f "$HOSTS_STATE"/ready-*
   rmdir "$HOSTS_STATE" 2>/dev/null || true
 }

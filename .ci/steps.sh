@@ -200,7 +200,7 @@ define packages full 'root release' "$package_tools chromium libnss3-tools prome
   'the packages on booted hosts: all cases that have no step of their own'
 step_packages() {
   local cases
-  mapfile -t cases < <(SYSTEM_ALL=1 tests/system/run --list | grep -vxE 'stack|patroni|patroni_store|older_site|older_members|older_webapps|older_systemd|migrated_site|migrated_rpm')
+  mapfile -t cases < <(SYSTEM_ALL=1 tests/system/run --list | grep -vxE 'stack|patroni|patroni_store|replaced_by_name|replaced_by_token|older_site|older_members|older_webapps|older_systemd|migrated_site|migrated_rpm')
   SYSTEM_ALL=1 run_booted "$release" "${cases[@]}"
 }
 
@@ -209,6 +209,9 @@ step_stack() { SYSTEM_TIMEOUT=1800 run_booted "$release" stack; }
 
 define patroni full 'root release' "$package_tools" 'the guide to Patroni on booted hosts with Debian 13, under steady writes'
 step_patroni() { run_booted "$release" patroni patroni_store; }
+
+define replacement full 'root release' "$package_tools" 'the guide to replaceable hosts, in a cloud that replaces every booted host twice'
+step_replacement() { SYSTEM_TIMEOUT=2400 run_booted "$release" replaced_by_name replaced_by_token; }
 
 define upgrade full 'root release' "$package_tools strace" "rolling upgrades from the previous release's package, and migrations from 0.8.0; needs the git history"
 step_upgrade() {

@@ -302,7 +302,7 @@ scenario_replaced_by_name_new_workers() {
   cloud_check_change before
   cloud_admin 'etcdctl set /config/web/listen 192.0.2.1 --wait' >/dev/null 2>&1 && fail "a bad change has succeeded"
   cloud_check_new_worker before
-  cloud_admin 'etcdctl set /config/web/listen 0.0.0.0 --wait' >/dev/null
+  cloud_admin 'etcdctl set /config/web/listen 0.0.0.0 --wait' >/dev/null 2>&1
 
   for host in $(cloud_list workers); do touch "/proc/$(host_init "$host")/root/run/hold"; done
   cloud_admin 'etcdctl set /config/web/greeting interrupted' >/dev/null

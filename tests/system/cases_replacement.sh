@@ -139,6 +139,7 @@ cloud_boot_fleet() {
   cloud_guide replaceable-hosts/apply >/dev/null
 
   hooks=$(host_disk lb61)/etc/etcd/hooks.d
+  # shellcheck disable=SC2016 # The backticks are the fence of a block.
   print_section docs/run/balancers.md nginx | sed -n '/^```yaml$/,/^```$/{/^```/d; s/example\.com/example.internal/; p}' >"$hooks/nginx.new"
   mv "$hooks/nginx.new" "$hooks/nginx.yaml"
   within 60 cloud_serves hello
@@ -186,6 +187,7 @@ cloud_check_new_worker() {
 
 # cloud_write: write a key through the name every second. Print the time, the number and whether the write was acknowledged.
 cloud_write() {
+  # shellcheck disable=SC2016 # The shell on the laptop expands them.
   cloud_admin 'number=0; while [ ! -e stop ]; do
     number=$((number + 1)) result=acknowledged
     etcdctl set /app/writes/$number yes >/dev/null 2>>writes.errors || result=failed

@@ -865,3 +865,19 @@ def test_a_host_whose_expiring_key_fails_is_not_applied(rollout):
 
     put_primary(rollout.admin, "n1")
     rollout.wait_until_applied("first\nn1")
+
+
+def test_the_removal_of_a_key_that_once_expired_reaches_one_host(rollout):
+    rollout.admin.put("first")
+    put_primary(rollout.admin, "n1")
+    for host in rollout.hosts:
+        configure(host, template=TEMPLATE.replace("none", "dead")).start()
+    rollout.wait_until_applied("first\nn1")
+    rollout.admin.put("n2", name="primary")
+    rollout.wait_until_applied("first\nn2")
+
+    remove_primary(rollout.admin)
+    rollout.wait_for_halt()
+    for host in rollout.hosts:
+        wait_for(lambda host=host: host.read_status().get("status") in ("halted", "rolled back"), f"{host.name} has stopped")
+    assert sum("dead" in list_primaries(host) for host in rollout.hosts) == 1

@@ -49,6 +49,10 @@ pub struct Ledger {
     /// release does not reveal such a key if the permanent value has never passed here.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     replacements: BTreeSet<String>,
+    /// The keys of the passed release that were facts before. The releases without them have passed only
+    /// beside those facts.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    former_facts: BTreeSet<String>,
 }
 
 /// The digests of a rendering and of its inputs.
@@ -99,7 +103,7 @@ pub struct Decision {
     /// The digest of the expiring keys, if the host must install its passed release with the newest
     /// facts. That is a *refresh*, and needs no turn.
     pub refresh: Option<String>,
-    /// Whether the change includes an expiring key that replaces a permanent one.
+    /// Whether the change replaces a permanent key by an expiring one, or removes a former fact.
     pub has_replacement: bool,
 }
 
@@ -220,6 +224,18 @@ impl Ledger {
         self.replacements.retain(|key| !has_key(key));
         self.passed = Some(inputs);
         self.has_untried_facts = false;
+    }
+
+    /// Records which of `facts` the release that has just passed has made permanent.
+    pub fn note_former_facts(&mut self, facts: &Facts, is_in_release: impl Fn(&str) -> bool) {
+        let settled = facts.replacing(&is_in_release).0.into_keys();
+        self.former_facts.extend(settled.map(|key| key.to_string()));
+        self.former_facts.retain(|key| is_in_release(key));
+    }
+
+    /// Returns whether a release lacks a former fact, so that an earlier success with its keys proves nothing.
+    pub fn lacks_former_fact(&self, is_in_release: impl Fn(&str) -> bool) -> bool {
+        self.former_facts.iter().any(|key| !is_in_release(key))
     }
 
     /// Records that the last good files can be rendered from another release too.

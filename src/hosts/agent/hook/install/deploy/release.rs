@@ -137,6 +137,10 @@ impl Applier {
         self.record.ledger.note_pass(basis.digests.clone(), has_key);
         self.adopt_release(&basis.release);
 
+        if let Some(facts) = self.keys.facts.newest() {
+            let ledger = &mut self.record.ledger;
+            ledger.note_former_facts(facts, |key| basis.release.has_key(key));
+        }
         let is_settled = |key: &str| basis.release.has_key(key) || basis.tree.watched(key).is_err();
         self.keys.facts.note_pass(is_settled);
 

@@ -38,7 +38,12 @@ impl Executor {
         let has_facts =
             passed.is_some_and(|passed| !passed.expiring.is_empty() || !wanted.facts.is_empty());
         self.follows_expiring_keys |= has_facts && plan.refreshes();
-        record.ledger.decide(&wanted, plan.turn_scope())
+
+        let mut decision = record.ledger.decide(&wanted, plan.turn_scope());
+        decision.has_replacement |= record
+            .ledger
+            .lacks_former_fact(|key| basis.release.has_key(key));
+        decision
     }
 
     /// Runs the steps of a refresh.

@@ -6,7 +6,8 @@
 //! - `child` runs in the child process, which is another copy of this executable.
 //! - `failure` defines the resource limits.
 //!
-//! A child lives only while jobs run or are about to run, so an idle host has none.
+//! A child lives only while jobs run or are about to run, so an idle host has none, unless a hook
+//! keeps one ready with a [`Batch`].
 //!
 //! A program that embeds this library must call [`enable_template_sandbox`] to use child processes.
 //! Without that call, jobs run on a thread, with an instruction limit but no limits on time or
@@ -45,10 +46,12 @@ const FUEL_ON_THREAD: u64 = 20_000_000;
 /// first rendering job.
 const PRESTART_LIFETIME: Duration = Duration::from_millis(50);
 
+const SLOT_COUNT: usize = 2;
+
 /// The limits on concurrent rendering jobs, which bound memory use. Slow jobs (see `SLOW_AFTER`)
 /// have separate slots, so that they cannot block quick jobs.
-static QUICK_SLOTS: Semaphore = Semaphore::const_new(2);
-static SLOW_SLOTS: Semaphore = Semaphore::const_new(2);
+static QUICK_SLOTS: Semaphore = Semaphore::const_new(SLOT_COUNT);
+static SLOW_SLOTS: Semaphore = Semaphore::const_new(SLOT_COUNT);
 
 /// Whether `enable_template_sandbox` was called, so that templates can be rendered in child
 /// processes.
@@ -59,7 +62,7 @@ static IS_ENABLED: AtomicBool = AtomicBool::new(false);
 #[derive(Default)]
 struct Pool(Mutex<Vec<Worker>>);
 
-/// A series of synchronous jobs. While it exists, all jobs reuse child processes.
+/// A series of jobs. While it exists, all jobs reuse child processes.
 pub struct Batch(Arc<Pool>);
 
 impl Default for Batch {
@@ -151,7 +154,10 @@ async fn run_in_slot(
 
         // Ignore a send error, because the caller may be gone.
         let _ = sender.send(result);
-        // Send the result first, because dropping the pool can block until a child process exits.
+        // Send the result first, because ending a child process can block until it exits.
+        if QUICK_SLOTS.available_permits() == SLOT_COUNT {
+            pool.keep_one();
+        }
         drop(pool);
     });
     receiver.await.map_err(io::Error::other)?
@@ -187,6 +193,15 @@ impl Pool {
             lock(&self.0).push(worker);
         }
         Ok(rendering)
+    }
+
+    /// Ends all idle child processes but one, because a batch may outlive a burst of jobs.
+    fn keep_one(&self) {
+        let mut idle = lock(&self.0);
+        let kept = idle.len().min(1);
+        let surplus = idle.split_off(kept);
+        drop(idle);
+        drop(surplus);
     }
 
     fn take_worker(&self) -> io::Result<Worker> {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use oxetcd_hookfile::schema::path_item::PathKind;
 use oxetcd_hookfile::schema::template::TemplateText;
+use oxetcd_template::sandbox::Batch;
 use oxetcd_template::usage::Reach;
 use oxetcd_template::watched::tree::{Tree, TreeNode, clean};
 
@@ -26,6 +27,8 @@ struct Reading {
     key: String,
     /// The key as it was rendered, or `None` if it did not exist.
     node: Option<Arc<TreeNode>>,
+    /// The guard that keeps a rendering process, whose start would be much of the hook's delay.
+    _batch: Option<Batch>,
 }
 
 impl SoleKey {
@@ -45,6 +48,7 @@ impl SoleKey {
         *last = key.map(|key| Reading {
             node: tree.find(&key).cloned(),
             key,
+            _batch: plan.has_templates().then(Batch::default),
         });
     }
 

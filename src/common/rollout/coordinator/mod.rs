@@ -47,6 +47,7 @@ mod watch;
 
 use std::time::Duration;
 
+use self::changes::Focus;
 pub use self::changes::{
     Departure, FleetHooks, OrderRequest, ProgressRequest, Survey, list_halt_suspects,
 };
@@ -139,7 +140,7 @@ impl Coordinator {
             restarts::observe(&mut state);
             completion::observe(&mut state, &evidence, &mut self.timers);
         }
-        let undo = changes::observe(&mut state, &evidence, &mut self.timers);
+        let undo = changes::observe(&mut state, &evidence, &mut self.timers, Focus::of(request));
         self.timers.stop_unused();
 
         let has_changed = state != *before;

@@ -4,6 +4,7 @@
 //! Only the leader runs the rollout rules. Each member just checks an update's revision, and stores
 //! the documents byte for byte. Members of different releases therefore reach the same state.
 
+use imbl::ordmap::DiffItem;
 use imbl::{OrdMap, OrdSet};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -205,20 +206,22 @@ impl RecordTable {
             return Some((name, None));
         };
 
-        let known = json!(before);
-        let mut document = json!(after);
+        let (known, mut document) = (to_json(&before), to_json(after));
         if document == known {
             return None;
         }
 
-        if let Some(Ok(stored)) = self
-            .documents
-            .get(&name)
-            .map(|text| serde_json::from_str(text))
-        {
-            copy_unknown_fields(&stored, &known, &mut document);
+        // Only a document that this release has not written can have unknown fields.
+        let foreign = self.documents.get(&name).filter(|stored| **stored != known);
+        if let Some(Ok(stored)) = foreign.map(|stored| serde_json::from_str(stored)) {
+            let plain = json!(after);
+            let mut extended = plain.clone();
+            copy_unknown_fields(&stored, &json!(before), &mut extended);
+            if extended != plain {
+                document = extended.to_string();
+            }
         }
-        Some((name, Some(document.to_string())))
+        Some((name, Some(document)))
     }
 
     fn store(&mut self, name: &str, document: Option<&str>) {
@@ -309,11 +312,15 @@ fn list_differences<'a, K: Ord, V: PartialEq>(
     old: &'a OrdMap<K, V>,
     new: &'a OrdMap<K, V>,
 ) -> impl Iterator<Item = (&'a K, Option<&'a V>, Option<&'a V>)> {
-    let added = new.keys().filter(|key| !old.contains_key(*key));
-    old.keys()
-        .chain(added)
-        .map(|key| (key, old.get(key), new.get(key)))
-        .filter(|(_, before, after)| before != after)
+    old.diff(new).map(|difference| match difference {
+        DiffItem::Add(key, after) => (key, None, Some(after)),
+        DiffItem::Update { old, new } => (old.0, Some(old.1), Some(new.1)),
+        DiffItem::Remove(key, before) => (key, Some(before), None),
+    })
+}
+
+fn to_json(record: &impl Serialize) -> String {
+    serde_json::to_string(record).expect("all maps of a record have text or numbers as keys")
 }
 
 /// Copies the JSON fields that this release does not know from `stored` to `new`, recursively, so

@@ -4,6 +4,7 @@
 use oxetcd_fleet::rollout::state::{FleetState, Participant, Rollout, RolloutState, Watch};
 use oxetcd_fleet::rollout::{Group, View};
 
+use super::Focus;
 use super::hooks::{FleetHooks, has_working_files};
 use crate::coordinator::completion::is_expected;
 use crate::coordinator::hook_reports::HookReports;
@@ -11,11 +12,15 @@ use crate::coordinator::listing::find_service_fault;
 
 /// Records for each rollout the newest version of the keys that all its hosts have applied
 /// successfully. Only changes after this baseline can be blamed for a failure.
-pub(super) fn advance(state: &mut FleetState, reports: &HookReports) {
+pub(super) fn advance(state: &mut FleetState, reports: &HookReports, focus: Focus<'_>) {
     let before = state.clone();
     let fleet = FleetHooks::new(&before, reports);
 
-    for (group, rollout) in &before.rollouts {
+    for (group, rollout) in before
+        .rollouts
+        .iter()
+        .filter(|(group, _)| focus.includes(group))
+    {
         let Some(view) = find_succeeded(fleet, group, rollout) else {
             continue;
         };
@@ -46,10 +51,10 @@ fn find_succeeded<'a>(
         return None;
     }
 
-    let has_open_change = fleet
-        .state
-        .list_changes_in_progress()
-        .any(|(_, change)| change.covers(group));
+    let has_open_change = || {
+        let mut open = fleet.state.list_changes_in_progress();
+        open.any(|(_, change)| change.covers(group))
+    };
 
     let mut passed = Vec::new();
     for (host, participant) in &rollout.participants {
@@ -68,7 +73,7 @@ fn find_succeeded<'a>(
 
         // Skip a hook that cannot run. While a change is in progress, wait for the hook instead: it
         // might only be restarting, and could still apply the change.
-        let is_unable = !has_open_change && hook.find_inability(participant, 0).is_some();
+        let is_unable = hook.find_inability(participant, 0).is_some() && !has_open_change();
         let fault = find_service_fault(fleet.state, host, participant);
 
         if fault.as_ref().is_some_and(|fault| !fault.is_final) {

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use oxetcd_fleet::rollout::history::{ChangeHistory, KeyChange};
 use oxetcd_fleet::rollout::state::{ChangeRecord, FleetState, Participant, Replacement};
 
+use super::Focus;
 use super::hooks::FleetHooks;
 use super::retention::{drop_old_records, select_writes};
 use super::sources::may_lack_loads;
@@ -139,7 +140,7 @@ fn cover_hooks(
     fleet.cover_arrivals(&mut record, change);
     fleet.cover_unreported(&mut record, change);
     record.lacks_reports = fleet.reports.is_incomplete;
-    trials::observe(&mut record, fleet);
+    trials::observe(&mut record, fleet, Focus::All);
     fleet.note_first(&mut record);
 
     let is_watched = record.lacks_reports || !record.covered.is_empty();

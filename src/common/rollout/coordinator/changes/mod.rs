@@ -44,6 +44,7 @@ mod verdict;
 mod victims;
 
 use oxetcd_fleet::rollout::state::FleetState;
+use oxetcd_fleet::rollout::{Change, FleetRequest, Group};
 
 pub use self::departure::Departure;
 pub use self::hooks::FleetHooks;
@@ -56,6 +57,33 @@ use self::verdict::Judge;
 use super::observations::Evidence;
 use super::timers::Timers;
 
+/// The rollouts whose progress a decision records.
+#[derive(Clone, Copy)]
+pub(super) enum Focus<'a> {
+    All,
+    /// The rollout of a hook that has sent a step. The next tick examines the others, or a change
+    /// would take time in proportion to the square of its hooks.
+    Only(&'a Group),
+}
+
+impl<'a> Focus<'a> {
+    pub(super) fn of(request: Option<&'a FleetRequest>) -> Self {
+        if let Some(FleetRequest::Change(change)) = request
+            && let Change::Step { group, .. } = &**change
+        {
+            return Self::Only(group);
+        }
+        Self::All
+    }
+
+    fn includes(self, group: &Group) -> bool {
+        match self {
+            Self::All => true,
+            Self::Only(own) => own == group,
+        }
+    }
+}
+
 /// Records the outcome of each key change that has finished rolling out.
 ///
 /// Returns the ID of a failed change to undo, if any. The caller must commit the undo and `state`
@@ -64,20 +92,22 @@ pub(super) fn observe(
     state: &mut FleetState,
     evidence: &Evidence<'_>,
     timers: &mut Timers,
+    focus: Focus<'_>,
 ) -> Option<u64> {
     let observed = evidence.observed;
     if evidence.has_fresh_reports {
-        baseline::advance(state, observed.hook_reports);
+        baseline::advance(state, observed.hook_reports, focus);
     }
 
     let before = state.clone();
     let fleet = FleetHooks::new(&before, observed.hook_reports);
     let mut undo = None;
+    let mut has_ended_change = false;
 
     for (&id, old) in before.list_changes_in_progress() {
         let mut change = old.clone();
         fleet.cover_loaded_hooks(&mut change);
-        trials::observe(&mut change, fleet);
+        trials::observe(&mut change, fleet, focus);
         fleet.note_first(&mut change);
 
         // Stop deciding outcomes once an undo is scheduled, because the undo affects which changes
@@ -91,6 +121,7 @@ pub(super) fn observe(
                 evidence,
             };
             if let Some(verdict) = judge.decide(timers) {
+                has_ended_change = true;
                 change.outcome = verdict.outcome;
                 change.ended_at = Some(before.next_revision());
                 change.exceptions = verdict.exceptions;
@@ -112,8 +143,8 @@ pub(super) fn observe(
     //
     // Do this before the next change starts. While a change is in progress, `advance` waits even
     // for hooks that are unable to run.
-    if evidence.has_fresh_reports && state.changes != before.changes {
-        baseline::advance(state, observed.hook_reports);
+    if evidence.has_fresh_reports && has_ended_change {
+        baseline::advance(state, observed.hook_reports, Focus::All);
     }
 
     aftermath::observe(state, fleet);

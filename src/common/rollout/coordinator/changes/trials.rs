@@ -8,15 +8,19 @@ use oxetcd_fleet::rollout::state::{
     ChangeRecord, CoveredHooks, ParticipantState, TrialState, Watch,
 };
 
+use super::Focus;
 use super::hooks::{FleetHooks, KnownHook};
 use crate::coordinator::rules::Rule;
 
 /// Records in `change` whether the affected hooks have tried the new values, and which hooks were
 /// already failing before the change.
-pub(super) fn observe(change: &mut ChangeRecord, fleet: FleetHooks<'_>) {
+pub(super) fn observe(change: &mut ChangeRecord, fleet: FleetHooks<'_>, focus: Focus<'_>) {
     let mut all_covered = std::mem::take(&mut change.covered);
 
-    for covered in &mut all_covered {
+    for covered in all_covered
+        .iter_mut()
+        .filter(|covered| focus.includes(&covered.group))
+    {
         covered.trial = advance_trial(change, covered, fleet);
 
         for host in &covered.hosts {

@@ -37,8 +37,8 @@ pub(super) fn to_entries(
     // An example is a key with invalid UTF-8, which was altered when it was converted to a string.
     required_announcements.retain(|key| store.is_announced(key));
 
-    let decisive = list_decisive_records(state, request.and_then(find_host));
-    let mut entries: Vec<_> = split(table.diff(state), &decisive, ENTRY_BYTES_MAX)
+    let list_decisive = || list_decisive_records(state, request.and_then(find_host));
+    let mut entries: Vec<_> = split(table.diff(state), list_decisive, ENTRY_BYTES_MAX)
         .into_iter()
         .map(|update| FleetDecision {
             term,
@@ -69,12 +69,17 @@ pub(super) fn to_entries(
 /// Splits an update of the rollout records into parts that fit in `bytes_max`. The parts get
 /// consecutive revisions.
 ///
-/// `decisive` names the records that must take effect together. They go into the last part.
+/// `list_decisive` names the records that must take effect together. They go into the last part.
 fn split(
     mut update: RecordUpdate,
-    decisive: &BTreeSet<String>,
+    list_decisive: impl FnOnce() -> BTreeSet<String>,
     bytes_max: usize,
 ) -> Vec<RecordUpdate> {
+    if update.documents.iter().map(weigh).sum::<usize>() <= bytes_max {
+        return vec![update];
+    }
+
+    let decisive = list_decisive();
     update
         .documents
         .sort_by_key(|(name, _)| decisive.contains(name));
@@ -84,8 +89,7 @@ fn split(
     let mut parts = Vec::new();
     let mut bytes = 0;
     for position in (0..update.documents.len()).rev() {
-        let (name, document) = &update.documents[position];
-        let size = name.len() + document.as_ref().map_or(0, String::len);
+        let size = weigh(&update.documents[position]);
         if bytes > 0 && bytes + size > bytes_max {
             parts.push(update.documents.split_off(position + 1));
             bytes = 0;
@@ -101,6 +105,10 @@ fn split(
             documents,
         })
         .collect()
+}
+
+fn weigh((name, document): &(String, Option<String>)) -> usize {
+    name.len() + document.as_ref().map_or(0, String::len)
 }
 
 /// Lists the records that must take effect together, even if the coordinator's update is split
@@ -153,18 +161,18 @@ mod tests {
 
     #[test]
     fn a_large_update_is_split_with_the_decisive_records_in_the_last_part() {
-        let decisive = BTreeSet::from(["a", "c"].map(str::to_owned));
+        let decisive = || BTreeSet::from(["a", "c"].map(str::to_owned));
 
         assert_eq!(
-            split(update(7, "abcde"), &decisive, 50),
-            [update(7, "bdeac")]
+            split(update(7, "abcde"), decisive, 50),
+            [update(7, "abcde")]
         );
         assert_eq!(
-            split(update(7, "abcde"), &decisive, 20),
+            split(update(7, "abcde"), decisive, 20),
             [update(7, "b"), update(8, "de"), update(9, "ac")]
         );
         assert_eq!(
-            split(update(7, "ab"), &decisive, 5),
+            split(update(7, "ab"), decisive, 5),
             [update(7, "b"), update(8, "a")]
         );
     }

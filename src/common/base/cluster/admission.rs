@@ -32,14 +32,13 @@ pub enum Admission {
         /// Whether its name or addresses differ from those on record.
         changed: bool,
     },
-    /// A new member with the name of a dead one, which must be removed first.
+    /// A new member with the name or the peer address of a dead one, which must be removed first.
     Replaces(MemberId),
 }
 
 /// Decide whether the member that asks may join.
 ///
-/// A name belongs to one member, until that member is dead and can be removed. A peer address belongs to one
-/// member, dead or alive: a new one with the same address is a mistake in the configuration of either. A member that is
+/// A name and a peer address belong to one member, until that member is dead and can be removed. A member that is
 /// known may take over the address of another one: two hosts may have exchanged theirs, and the leader has found the
 /// one that asks there.
 ///
@@ -48,10 +47,10 @@ pub enum Admission {
 /// - [`Refusal::ForeignCluster`]: its data directory belongs to another cluster.
 /// - [`Refusal::Removed`]: its id was a member's that was removed.
 /// - [`Refusal::OtherKey`]: its id is that of a member with another key.
-/// - [`Refusal::AddressTaken`]: it is new, and a member with another name has its peer address.
+/// - [`Refusal::AddressTaken`]: it is new, and a member with another name that may be alive has its peer address.
 /// - [`Refusal::NameTaken`]: another member has its name and may be alive, or the one that asks is a member
 ///   already and would change its name to that.
-/// - [`Refusal::CannotReplace`]: its dead namesake cannot be removed without loss of the quorum.
+/// - [`Refusal::CannotReplace`]: the dead member that it replaces cannot be removed without loss of the quorum.
 /// - [`Refusal::Full`]: the cluster has as many members as its `activeSize`, and none of them is lost.
 pub fn admit(request: &JoinRequest, state: &ClusterState<'_>) -> Result<Admission, Refusal> {
     let asking = &request.member;
@@ -71,14 +70,20 @@ pub fn admit(request: &JoinRequest, state: &ClusterState<'_>) -> Result<Admissio
     let is_known = is_configured || on_record.is_some();
     let has_address =
         |other: &&Member| !is_known && other.name != asking.name && is_same_address(other, asking);
-    if let Some(holder) = others.clone().find(has_address) {
-        return Err(Refusal::AddressTaken {
-            name: asking.name.clone(),
-            peer_url: asking.peer_url.clone(),
-            holder: holder.name.clone(),
-        });
+    let holder = others.clone().find(has_address);
+    let namesake = others.find(|other| other.name == asking.name);
+    if let Some(holder) = holder {
+        // One admission replaces only one member.
+        if namesake.is_some() || state.liveness.may_be_alive(holder.id) {
+            return Err(Refusal::AddressTaken {
+                name: asking.name.clone(),
+                peer_url: asking.peer_url.clone(),
+                holder: holder.name.clone(),
+            });
+        }
+        return replace(holder, is_known, state.liveness);
     }
-    if let Some(namesake) = others.find(|other| other.name == asking.name) {
+    if let Some(namesake) = namesake {
         return replace(namesake, is_known, state.liveness);
     }
     if !is_known && !state.liveness.has_free_seat(&state.settings) {
@@ -122,15 +127,15 @@ pub fn check_permit(
     Err(Refusal::conflict(message))
 }
 
-/// Decide whether a new member may replace the one that has its name.
-fn replace(namesake: &Member, is_known: bool, liveness: &Liveness) -> Result<Admission, Refusal> {
-    let name = namesake.name.clone();
-    if is_known || liveness.may_be_alive(namesake.id) {
-        let holder = namesake.id;
+/// Decides whether a new member may replace `old`, which has its name or its peer address.
+fn replace(old: &Member, is_known: bool, liveness: &Liveness) -> Result<Admission, Refusal> {
+    let name = old.name.clone();
+    if is_known || liveness.may_be_alive(old.id) {
+        let holder = old.id;
         return Err(Refusal::NameTaken { name, holder });
     }
-    match liveness.check_removal(namesake.id) {
-        Ok(()) => Ok(Admission::Replaces(namesake.id)),
+    match liveness.check_removal(old.id) {
+        Ok(()) => Ok(Admission::Replaces(old.id)),
         Err(loss) => Err(Refusal::CannotReplace { name, loss }),
     }
 }

@@ -166,8 +166,17 @@ fn a_member_changes_its_address() {
 }
 
 #[test]
-fn a_new_member_needs_an_address_of_its_own() {
-    for dead in [&[][..], &[2]] {
+fn a_new_member_replaces_the_dead_one_whose_address_it_has() {
+    let scene = Scene::new(&[2]);
+    let admit = |name| scene.admit(member(4, name, "http://two.example:7001"));
+
+    assert_eq!(admit("four"), Ok(Admission::Replaces(id(2))));
+    assert!(matches!(admit("three"), Err(Refusal::AddressTaken { .. })));
+}
+
+#[test]
+fn a_new_member_needs_an_address_that_no_living_one_has() {
+    for dead in [&[][..], &[3]] {
         let scene = Scene::new(dead);
         for url in [
             "http://two.example:7001",

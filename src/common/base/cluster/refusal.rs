@@ -100,7 +100,7 @@ pub enum Refusal {
     /// The cluster has as many members as it is set to have; these are its members.
     #[error("the cluster is full: it has {} members, and its activeSize is {}", .0.members.len(), .0.settings.active_size())]
     Full(Box<MemberList>),
-    /// The dead member that has the same name cannot be removed without loss of the quorum.
+    /// The dead member that has the same name or peer address cannot be removed without loss of the quorum.
     #[error("the dead member {name} cannot be replaced now: {loss}")]
     CannotReplace {
         /// The name.

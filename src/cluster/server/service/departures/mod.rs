@@ -100,6 +100,8 @@ impl Service {
     }
 
     /// Removes a host as `etcdctl host forget` does, except that an operator's drain holds if the host returns.
+    ///
+    /// The host also keeps the reboot lock, or a kernel that does not boot would reach one host after another.
     async fn forget_gone_host(&self, name: &str, reports: &Reports) -> Result<(), HostError> {
         let store = self.applied().store.clone();
         let key = (store.hosts().get(name)).map(|host| host.enrolment.identity.key);
@@ -113,7 +115,9 @@ impl Service {
         }
         drop(store);
 
-        self.evict(name, &reports.local_view()).await?;
+        if !self.is_member_name(name) {
+            self.forget_records(name).await?;
+        }
         if key.is_some() {
             let change = HostChange::Forget(name.to_owned());
             self.change_hosts(&change).await?;

@@ -332,7 +332,7 @@ impl Service {
     }
 
     /// Removes a host's hook registrations, drains and service instances. Returns whether anything was removed.
-    pub(super) async fn forget_records(&self, host: &str) -> Result<bool, RecordError> {
+    pub(in crate::service) async fn forget_records(&self, host: &str) -> Result<bool, RecordError> {
         let has_records = self.applied().store.records().has_host(host);
         if has_records {
             self.change_records(&Change::Forget(host.to_owned()))

@@ -75,9 +75,12 @@ impl Store {
 
         let changed = events[first..].iter();
         let changed = changed.flat_map(|event| event.removed.iter().chain([&event.node.path]));
+        let records_departures = !self.follows(Rule::DeparturesAreRoutine);
         // Add the command's path too, because changing only a TTL produces no event.
         let mut paths: Vec<&Path> = (changed.chain(command.path()))
-            .filter(|path| !reserved::is_internal(path))
+            .filter(|path| {
+                !reserved::is_internal(path) || records_departures && reserved::is_departure(path)
+            })
             .collect();
         self.select_keys(Api::V2, &mut paths, is_noted, |path| path.text().as_bytes());
 

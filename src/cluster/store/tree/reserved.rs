@@ -45,6 +45,11 @@ pub fn member_record_path(command: &Command) -> Option<&Path> {
     find_changed(command, |path, _| is_member_record(path.text()))
 }
 
+/// Returns whether a key is one of the notes about hosts that have left.
+pub(crate) fn is_departure(path: &Path) -> bool {
+    is_at_or_below(path.text(), DEPARTED)
+}
+
 fn is_member_record(text: &str) -> bool {
     [WITHDRAWN, RECOVERED, DEPARTED]
         .iter()

@@ -78,6 +78,8 @@ async fn describe_if_running(session: &Session, name: &str) -> Option<String> {
     let enrolled = list(session).await.ok();
     let outcome = if enrolled.is_some_and(|enrolled| lacks_valid_token(&enrolled, name)) {
         "it is cut off until you give it a new join token, because its own is no longer valid"
+    } else if host.role.is_member() {
+        "it is listed again. It stays a member in any case: to remove it, repeat this command once host list shows it as silent"
     } else {
         "it is listed again, without its turns and its reboot lock; to remove it for good, stop its etcd first"
     };

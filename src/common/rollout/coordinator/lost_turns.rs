@@ -87,8 +87,14 @@ pub(super) fn end_turn(
     rollout.participants.insert(host.to_owned(), holder);
 
     if !is_assumed {
-        state.missing_voter = find_missing_voter(evidence);
+        note_loss(state, evidence, host);
     }
+}
+
+/// Makes the voters wait if one of them is missing, now that `host` has left its turn without a result.
+pub(super) fn note_loss(state: &mut FleetState, evidence: &Evidence<'_>, host: &str) {
+    let former = state.voters.contains(host).then_some(host);
+    state.missing_voter = find_missing_voter(evidence, former);
 }
 
 /// Returns whether the change that `holder` was applying must be blamed for the loss of that host.
@@ -106,16 +112,30 @@ fn may_be_cause(rollout: &Rollout, holder: &Participant) -> bool {
 fn note_voters(state: &mut FleetState, evidence: &Evidence<'_>) {
     // Leave unused records as they are, which keeps them out of snapshots.
     if !state.rollouts.is_empty() {
-        state.voters = BTreeSet::from_iter(evidence.observed.voters.iter().cloned());
+        // A member is removed before it is forgotten, and its turn is still that of a voter.
+        let holders = state.voters.iter().filter(|voter| state.has_turn(voter));
+        state.voters = BTreeSet::from_iter(evidence.observed.voters.iter().chain(holders).cloned());
     }
 
-    if state.missing_voter.is_some() {
-        state.missing_voter = find_missing_voter(evidence);
+    if let Some(missing) = state.missing_voter.take() {
+        let has_open_loss = state
+            .rollouts
+            .values()
+            .any(|rollout| rollout.lost_turn.is_some());
+        state.missing_voter =
+            find_missing_voter(evidence, has_open_loss.then_some(missing.as_str()));
     }
 }
 
-fn find_missing_voter(evidence: &Evidence<'_>) -> Option<String> {
+/// Returns a voter that is not live. The `former` voter counts too if its removal has left two voters,
+/// because those survive no further loss either.
+fn find_missing_voter(evidence: &Evidence<'_>, former: Option<&str>) -> Option<String> {
     let observed = evidence.observed;
-    let mut voters = observed.voters.iter();
-    voters.find(|voter| observed.is_missing(voter)).cloned()
+    let mut voters = observed.voters.iter().map(String::as_str);
+    let is_unreplaced = |former: &&str| {
+        observed.voters.len() == 2 && observed.voters.iter().all(|voter| voter != former)
+    };
+
+    let silent = voters.find(|voter| observed.is_missing(voter));
+    silent.or(former.filter(is_unreplaced)).map(str::to_owned)
 }

@@ -318,9 +318,9 @@ fn carry_out_change(
         Change::Resume { group, seen } => operator::resume(state, group, *seen)?,
         Change::Release { group, host, seen } => {
             state.participant(host, group).ok_or(Refusal::Unknown)?;
-            operator::release(state, host, Some(group), *seen);
+            operator::release(state, evidence, host, Some(group), *seen);
         }
-        Change::ReleaseHost { host, seen } => operator::release(state, host, None, *seen),
+        Change::ReleaseHost { host, seen } => operator::release(state, evidence, host, None, *seen),
         Change::Forget(host) => operator::forget(state, evidence, host),
         Change::Probe(group) => {
             let revision = state.next_revision();

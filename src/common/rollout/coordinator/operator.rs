@@ -46,7 +46,18 @@ pub(super) fn resume(state: &mut FleetState, group: &Group, seen: u64) -> Result
 ///
 /// `seen` is the revision of the rollout records that the operator last read. A turn that was
 /// granted after `seen` is not revoked.
-pub(super) fn release(state: &mut FleetState, host: &str, only: Option<&Group>, seen: u64) {
+pub(super) fn release(
+    state: &mut FleetState,
+    evidence: &Evidence<'_>,
+    host: &str,
+    only: Option<&Group>,
+    seen: u64,
+) {
+    let is_changing = |(_, hook): (_, &Participant)| hook.has_open_attempt();
+    if state.is_silent(host) && state.hooks_of(host).any(is_changing) {
+        lost_turns::note_loss(state, evidence, host);
+    }
+
     let revision = state.next_revision();
     state.update_hooks(host, only, |participant| {
         if find_start_of_delay(participant).is_some_and(|start| start <= seen) {

@@ -206,6 +206,32 @@ fn after_a_loss_only_workers_go_on_until_all_voters_are_live() {
 }
 
 #[test]
+fn neither_a_release_nor_the_removal_of_the_lost_voter_lets_the_last_two_go_on() {
+    for is_removed in [false, true] {
+        let mut site = reporting("m1 m2 m3 w1");
+        site.update("w1/wide", 2);
+        assert_eq!(site.ask("m1/wide", 2), "ok");
+        site.switch_off("m1");
+        site.wait(1);
+
+        if is_removed {
+            site.voters.remove(0);
+            site.wait(1);
+            forget(&mut site, "m1");
+        } else {
+            let (host, seen) = ("m1".to_owned(), site.revision());
+            site.apply(&Change::ReleaseHost { host, seen });
+        }
+        site.wait(1);
+        assert_eq!(find_blocker(&mut site, "m2/wide", 2), "missing-voter");
+
+        site.voters = Vec::from(["m2", "m3", "m4"].map(String::from));
+        site.reports.insert("m4".into(), ObservedHost::default());
+        assert_eq!(site.ask("m2/wide", 2), "ok");
+    }
+}
+
+#[test]
 fn the_first_voter_goes_without_another_even_after_a_worker_has_passed() {
     let mut site = reporting("m1 m2 m3 w1 w2");
     site.update("w1/wide", 2);

@@ -189,6 +189,8 @@ def test_the_service_of_a_worker_that_was_forgotten_while_it_ran_is_announced_ag
     worker.process.send_signal(signal.SIGSTOP)
     member.ctl("host", "forget", "w1")
     wait_for(lambda: not is_announced(), "its key expires")
+    # The announcer turns to the member before its daemon can enrol again.
+    member.wait_for_log("this key is not enrolled")
     worker.process.send_signal(signal.SIGCONT)
     wait_for(is_announced, "the service is announced again")
     assert announcer.poll() is None

@@ -56,8 +56,10 @@ impl Client {
 
     /// Fails if `member` would give this caller other rights than the unix socket did.
     pub(super) async fn check_same_rights(&self, member: &Address) -> Result<(), Failure> {
-        let is_identified = self.has_user() || self.transport.shows_host_certificate(member);
-        if member.is_socket() || !self.is_local() || is_identified {
+        if self.transport.shows_host_certificate(member) {
+            return self.check_enrolment(member).await;
+        }
+        if member.is_socket() || !self.is_local() || self.has_user() {
             return Ok(());
         }
         let response = self.transport.probe(member, "/v2/auth/enable").await;
@@ -71,5 +73,16 @@ impl Client {
             None => Cause::Status(response.status.as_u16()),
         };
         Err(Failure::unsent(cause))
+    }
+
+    /// Fails if `member` refuses this host's certificate. That is no final refusal, because the daemon enrols a forgotten
+    /// worker again.
+    async fn check_enrolment(&self, member: &Address) -> Result<(), Failure> {
+        let response = self.transport.probe(member, "/v2/auth/enable").await;
+        if response.map_err(Failure::unsent)?.status.as_u16() == 403 {
+            let reason = "it refuses the certificate of this host".to_owned();
+            return Err(Failure::unsent(Cause::Connection(reason)));
+        }
+        Ok(())
     }
 }

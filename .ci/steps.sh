@@ -46,6 +46,7 @@ fleet_tools='git git-crypt git-lfs python3 python3-venv curl openssl iproute2 st
 # The step `simulation` runs these with optimization, without which they take forty and seven times as long.
 seed_tests=(every_seed_holds the_bugs_of_hosts_are_caught)
 rollout_tests=host::tests::simulation::
+month_test=nothing_grows_in_a_month
 
 # Trade memory for time: let rustc use transparent huge pages, and keep the pages that it has freed.
 export MALLOC_CONF=thp:always,metadata_thp:always,dirty_decay_ms:-1,narenas:1
@@ -99,13 +100,14 @@ step_dependencies() {
   fi
 }
 
-define simulation full 'release only-cpu' '' 'the simulations of consensus, with CI_SEEDS seeds, and of rollouts'
+define simulation full 'release only-cpu' '' 'the simulations of consensus, with CI_SEEDS seeds, of rollouts, and of replaced workers'
 step_simulation() {
   counted env OXETCD_SEEDS="${CI_SEEDS:-1000}" "$release/examples/seeds"
 
   local crate optimized=()
   for crate in fleet rollout; do optimized+=(--config "profile.dev.package.oxetcd-$crate.opt-level=2"); done
   counted env OXETCD_SEEDS=1000 cargo test --quiet --package oxetcd-rollout "${optimized[@]}" -- --include-ignored "$rollout_tests"
+  counted cargo test --quiet --release --package oxetcd-server --lib -- --ignored "$month_test"
 }
 
 define unit quick '' '' 'unit tests, tidy and recorded cases'
@@ -116,7 +118,7 @@ step_test() { counted cargo test --quiet --no-fail-fast; }
 
 define test-all full 'root tests' 'strace iproute2 systemd curl openssl e2fsprogs xfsprogs' 'cargo test at full size and with the ignored tests, except the simulations'
 step_test_all() {
-  counted env OXETCD_SEEDS=1000 cargo test --quiet --no-fail-fast -- --include-ignored "${seed_tests[@]/#/--skip=}" "--skip=$rollout_tests"
+  counted env OXETCD_SEEDS=1000 cargo test --quiet --no-fail-fast -- --include-ignored "${seed_tests[@]/#/--skip=}" "--skip=$rollout_tests" "--skip=$month_test"
 }
 
 define docs 'gate full' debug 'python3 curl openssl' 'the links, the generated reference and the commands in README.md and docs/'

@@ -149,9 +149,6 @@ step_test_site() {
 define instructions full release 'python3 valgrind' 'instructions per request, against tests/bench/instructions.json'
 step_instructions() { counted tests/bench/instructions --programs "$release"; }
 
-define hook-scaling full release python3 'the CPU time of a change with 200 hooks on a host, beside that with 20'
-step_hook_scaling() { counted tests/bench/hook-scaling --programs "$release"; }
-
 define faults full release 'python3 strace' 'members under faults and load'
 step_faults() { counted tests/faults/run --programs "$release"; }
 

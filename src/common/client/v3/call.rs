@@ -173,7 +173,7 @@ impl Client {
             };
             self.pass_over(member).await;
             match failed {
-                Failed::Refused(error) if call.is_repeatable() || error.is_without_leader() => {
+                Failed::Refused(error) if call.is_repeatable() || error.is_unexecuted() => {
                     refusal = Some(error);
                 }
                 Failed::Refused(error) => return Err(error),

@@ -12,6 +12,9 @@ const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted"
 /// etcd's text for a request that was refused before it was proposed.
 const NO_LEADER: &str = "etcdserver: no leader";
 
+/// etcd's text for a call that a learner has refused. Its code differs between etcd 3.5 and 3.6.
+const AT_LEARNER: &str = "etcdserver: rpc not supported for learner";
+
 /// The beginnings of etcd's texts for a missing quorum.
 const NO_QUORUM: [&str; 4] = [
     NO_LEADER,
@@ -43,7 +46,7 @@ const PERMISSION_DENIED: &str = "etcdserver: permission denied";
 
 /// The beginnings of etcd's texts whose codes decide what a caller does next. `grpc-proxy` and a cancelled watch pass on only
 /// the text.
-const CODES: [(&str, Code); 9] = [
+const CODES: [(&str, Code); 10] = [
     (PERMISSION_DENIED, Code::PermissionDenied),
     ("etcdserver: invalid auth token", Code::Unauthenticated),
     (LOGIN_FAILED, Code::InvalidArgument),
@@ -53,6 +56,8 @@ const CODES: [(&str, Code); 9] = [
     (NO_LEADER, Code::Unavailable),
     ("etcdserver: leader changed", Code::Unavailable),
     ("etcdserver: request timed out", Code::Unavailable),
+    // A leader that cannot confirm its leadership refuses the renewal of a lease with this text.
+    ("not a primary lessor", Code::Unavailable),
 ];
 
 /// The error of a call or a watch.
@@ -171,9 +176,9 @@ impl Error {
         self.code() == Some(Code::Unauthenticated) || NEEDS_TOKEN.contains(&self.message())
     }
 
-    /// Returns whether the member refused the request because it has no leader.
-    pub(super) fn is_without_leader(&self) -> bool {
-        self.message() == NO_LEADER
+    /// Returns whether the member refused the request before executing it, so that even a write may go to another.
+    pub(super) fn is_unexecuted(&self) -> bool {
+        [NO_LEADER, AT_LEARNER].contains(&self.message())
     }
 
     /// Returns the gRPC code of a refusal.
@@ -209,7 +214,9 @@ impl Error {
 
     /// Converts the status of a call. An unknown code is taken from etcd's text.
     pub(super) fn from_status(mut code: Code, message: &str) -> Self {
-        if code == Code::Unknown
+        if message == AT_LEARNER {
+            code = Code::Unavailable;
+        } else if code == Code::Unknown
             && let Some((_, known)) = CODES.iter().find(|(text, _)| message.starts_with(text))
         {
             code = *known;
@@ -228,4 +235,32 @@ pub(super) fn invalid(member: &Address, status: u16, cause: impl Into<String>) -
         status,
         cause: cause.into(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_learner_s_refusal_lets_a_write_go_to_another_member() {
+        let learner = "etcdserver: rpc not supported for learner";
+        for (code, text, is_transient, is_unexecuted) in [
+            (Code::Unavailable, learner, true, true),
+            (Code::FailedPrecondition, learner, true, true),
+            (Code::Unknown, "not a primary lessor", true, false),
+            (
+                Code::FailedPrecondition,
+                "etcdserver: not leader",
+                false,
+                false,
+            ),
+        ] {
+            let error = Error::from_status(code, text);
+            assert_eq!(
+                (error.is_transient(), error.is_unexecuted()),
+                (is_transient, is_unexecuted),
+                "{text}"
+            );
+        }
+    }
 }

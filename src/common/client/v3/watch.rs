@@ -82,7 +82,6 @@ impl Watch {
                 client,
                 request: WatchCreateRequest {
                     progress_notify: true,
-                    fragment: true,
                     ..request
                 },
                 failover,
@@ -232,6 +231,8 @@ impl Follow {
     /// Creates the watch at the member that has responded to a probe.
     async fn open(&self, probed: &Responder) -> Result<Stream, Failed> {
         let (member, mut create) = (&probed.member, self.request.clone());
+        // Ask only oxetcd for fragments, because etcd takes quadratic time to split a large response.
+        create.fragment = probed.is_oxetcd;
         if self.is_resumed && !probed.is_oxetcd && create.start_revision > 1 {
             // etcd 3.4 accepts a watch from the compacted revision, although it has dropped the deletions of that one.
             create.start_revision -= 1;

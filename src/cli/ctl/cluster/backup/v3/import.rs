@@ -222,10 +222,10 @@ async fn write_all(
 async fn report_ties(client: &Client, queues: &[&[u8]], tally: &mut Tally) -> Result<(), Error> {
     let mut ranges = stream::iter(queues)
         .map(async |queue| {
+            // Read the values too, because etcd 3.7 omits the leases from a range of only keys.
             let request = RangeRequest {
                 key: queue.to_vec().into(),
                 range_end: prefix_end(queue),
-                keys_only: true,
                 ..RangeRequest::default()
             };
             (

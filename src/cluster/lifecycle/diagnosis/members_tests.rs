@@ -245,7 +245,7 @@ fn without_a_leader_only_the_answers_pass() {
 fn removing_a_member_is_a_remedy_only_with_a_quorum() {
     let silent = |name| answered(name, Err("connection refused"));
     for (second, has_quorum, remedy) in [
-        (answered("n2", Ok(GOOD)), true, "etcdctl member remove NAME"),
+        (answered("n2", Ok(GOOD)), true, "etcdctl host forget NAME"),
         (silent("n2"), false, "etcdctl recover"),
     ] {
         let all = [answered("n1", Ok(GOOD)), second, silent("n3")];

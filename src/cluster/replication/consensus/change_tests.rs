@@ -114,6 +114,7 @@ fn a_new_member_becomes_a_learner() {
     let joins = Plan::Propose(Command::PutMember(new.clone()), vec![Step::AddLearner(4)]);
     assert_eq!(scene.join(new.clone()), Ok(joins));
     scene.learner(new.clone());
+    scene.liveness.last_heard.insert(new.id, Duration::ZERO);
     assert_eq!(scene.join(new.clone()), Ok(Plan::Nothing));
     let moved = Member {
         peer_url: "http://elsewhere:7001".to_owned(),

@@ -63,6 +63,19 @@ def test_a_hook_from_a_key_does_not_wait_for_the_turn_of_another_host(programs, 
     new.wait_until_settled("A2")
 
 
+def test_a_hook_from_a_key_gets_its_last_good_definition_during_a_halt(programs, processes):
+    group = HookGroup(programs, processes, "v2")
+    group.change(group.to_hook())
+    group.ctl("apply", group.commit(group.to_hook("B", verify="false", verify_timeout=1)), "--wait", status=5)
+
+    new = group.add_host("w2")
+    new.wait_for("halted", "A1")
+    assert [step for step in group.read_steps() if step[0] == "w2" and step[1] == "start"] == [("w2", "start", "A1")]
+
+    group.change(group.to_hook("C"))
+    new.wait_until_settled("C1")
+
+
 def test_a_new_hook_from_a_key_takes_turns(programs, processes):
     group = HookGroup(programs, processes, "v2", size=2)
     holds = group.flag("hold-start")
@@ -110,3 +123,24 @@ def test_a_service_of_a_site_does_not_wait_for_the_turn_of_a_destroyed_worker(pr
     wait_for(lambda: ("web", "w2") in site.list_instances(), "w2 serves")
     assert new.read("/srv/web.conf") == "one\n"
     assert list_holders(site.member) == [old.name]
+
+
+def test_a_service_of_a_site_gets_its_last_good_settings_while_an_edit_has_the_turn(programs, processes):
+    site = SiteFleet(programs, processes)
+    [old] = site.start_site(["w1"])
+    site.write_groups({"web": {"hosts": ["w1"], "services": ["web"]}, "pool": {"role": "production.pool", "services": ["web"]}})
+    site.ctl("site", "login", "--name", "admin.production")
+    site.write_service("web", {"/srv/web.conf": "one\n"}, restart="web")
+    site.apply()
+
+    site.write_service("web", {"/srv/web.conf": "two\n"}, restart="web", check="while [ ! -e /srv/go ]; do sleep 0.2; done")
+    site.attempt("apply", ".", "--timeout", "1s")
+    wait_for(lambda: list_holders(site.member) == [old.name], "w1 has the turn")
+
+    [new] = site.add_workers(["w2"], role="production.pool")
+    wait_for(lambda: ("web", "w2") in site.list_instances(), "w2 serves")
+    assert new.read("/srv/web.conf") == "one\n"
+
+    for host in old, new:
+        (host.root / "srv/go").touch()
+    wait_for(lambda: new.read("/srv/web.conf") == "two\n", "w2 takes its turn")

@@ -83,6 +83,23 @@ impl StatePlan {
         })
     }
 
+    /// Returns the plan of the definition that the earlier keys in `past` have, if it can run here in
+    /// place of this one.
+    pub(crate) fn to_earlier_version(&self, past: &Tree) -> Option<Self> {
+        let mut source = self.hook.source.clone()?;
+        source.text = past.find(&clean(&source.key))?.value.as_deref()?.to_owned();
+
+        let hook = source.parse().ok()?;
+        let plan = HookPlan::new(&self.name, &hook, &self.directory, self.state.parent()?);
+        let Ok(HookPlan::State(mut earlier)) = plan else {
+            return None;
+        };
+        earlier.host = self.host.clone();
+
+        let is_alike = earlier.watched_subjects() == self.watched_subjects();
+        (is_alike && earlier.at_once.is_some() && !earlier.has_before_start()).then_some(*earlier)
+    }
+
     /// Returns the digest of the watched keys. Excludes the key that stores the hook's definition,
     /// so that editing the definition does not by itself run the command.
     pub(crate) fn digest_values(&self, tree: &Tree) -> String {

@@ -1,4 +1,7 @@
 //! Gives a host's first install the last good release, while the present one is halted or must wait.
+//!
+//! That release may have an earlier definition of a hook in a key. The store proves the author only of the
+//! present one, but the other hosts have run the earlier one, and the digest of their keys identifies it.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -6,9 +9,10 @@ use std::time::{Duration, Instant};
 use oxetcd_fleet::rollout::View;
 use oxetcd_rollout::host::release::{Facts, TurnScope};
 
-use super::Executor;
+use super::{Executor, facts};
 use crate::hook::install::deploy::Applier;
 use crate::hook::keys::rewind::read_past;
+use crate::hook::plan::state::StatePlan;
 use crate::hook::record::release::Release;
 use crate::hook::render::prepare::Prepared;
 use crate::hook::render::release::ReleaseRendering;
@@ -43,8 +47,13 @@ impl Executor {
         if may_begin
             && has_paused
             && self.claims.get().is_some()
-            && let Some(prepared) = self.render_last_good(&good).await
+            && let Some((plan, prepared)) = self.render_last_good(&good).await
         {
+            if !Arc::ptr_eq(&plan, &self.applier.plan) {
+                self.applier.plan = plan;
+                self.deployer = facts::start_deployer(&self.applier);
+                self.has_earlier_definition = true;
+            }
             self.turn.deferred = self.prepared.replace(prepared);
             self.observe().await;
         }
@@ -66,7 +75,8 @@ impl Executor {
     }
 
     /// Renders the permanent keys of the version `good` with the newest facts, if the hook can apply them.
-    async fn render_last_good(&mut self, good: &View) -> Option<Prepared> {
+    /// Returns the plan of that version too.
+    async fn render_last_good(&mut self, good: &View) -> Option<(Arc<StatePlan>, Prepared)> {
         let applier = &self.applier;
         let Applier { plan, client, .. } = applier;
         // The command of a hook without files reads the keys itself, and would get the present values.
@@ -75,9 +85,15 @@ impl Executor {
         }
 
         let past = read_past(client, &plan.watched_subjects(), good, plan.turn_scope()).await;
-        let past = past.filter(|tree| !plan.is_outdated_in(tree));
+        let past = past.and_then(|tree| {
+            if plan.is_outdated_in(&tree) {
+                Some((Arc::new(plan.to_earlier_version(&tree)?), tree))
+            } else {
+                Some((Arc::clone(plan), tree))
+            }
+        });
         self.turn.lacked_last_good_at = past.is_none().then(Instant::now);
-        let tree = past?;
+        let (plan, tree) = past?;
 
         // If expiring keys take turns, they belong to the last good version too.
         let past_facts = Facts(tree.list_facts());
@@ -87,8 +103,8 @@ impl Executor {
             TurnScope::Everything => (&past_facts, &tree),
         };
         let rendering = ReleaseRendering {
-            plan,
-            release: Arc::new(Release::capture(plan, &tree)),
+            plan: &plan,
+            release: Arc::new(Release::capture(&plan, &tree)),
             facts,
             present: Some(keys),
             index: good.index,
@@ -103,6 +119,6 @@ impl Executor {
             "the present state must wait; applying that of index {}",
             good.index
         ));
-        Some(prepared)
+        Some((plan, prepared))
     }
 }

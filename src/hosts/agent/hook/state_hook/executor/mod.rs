@@ -78,6 +78,8 @@ pub(crate) struct Executor {
     /// is paused because the new cluster lacks the hook's keys.
     prepared: Option<Prepared>,
     is_held: bool,
+    /// Whether a first install has replaced the hook's plan by that of the last good release.
+    has_earlier_definition: bool,
     /// Whether the hook has seen an expiring key, and puts such keys in force by refreshes.
     follows_expiring_keys: bool,
     /// The metadata of the output files, used as the baseline for detecting edits by other
@@ -143,6 +145,7 @@ impl Executor {
             own_writes: watch::Sender::new(Some(Signature::new())),
             prepared: None,
             is_held: false,
+            has_earlier_definition: false,
             follows_expiring_keys: false,
             passed: None,
             surveyed: None,
@@ -398,6 +401,13 @@ impl Executor {
     /// Passes the latest rendering to the rollout state machine, and tells the machine whether
     /// those files are already applied.
     async fn observe(&mut self) {
+        // Exit and start again, because the present keys need the present definition.
+        if self.has_earlier_definition && self.turn.deferred.is_none() {
+            self.prepared = None;
+            self.code.get_or_insert(0);
+            return;
+        }
+
         if self.is_held {
             self.describe_hook();
             self.deployer.hold();

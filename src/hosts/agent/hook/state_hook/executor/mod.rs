@@ -37,6 +37,7 @@ use self::failures::FailureReporter;
 use self::turn::{TurnContext, probe_liveness};
 use crate::hook::install::balancer::Balancer;
 use crate::hook::install::deploy::contact::survey_between_trials;
+use crate::hook::install::deploy::stage::overlaps_disk_work;
 use crate::hook::install::deploy::{Applier, ApplyError};
 use crate::hook::install::site::starts::{list_stale_starts, wait_for_restart};
 use crate::hook::keys::feed::FeedState;
@@ -528,7 +529,15 @@ impl Executor {
             return self.deployer.saved(Ok::<_, String>(()), Instant::now());
         }
 
-        self.applier.record.progress = Some(progress);
+        // A change without a pending command counts as settled after a crash. So its start can be saved
+        // together with that command, before the first file is replaced.
+        let Applier { plan, record, .. } = &mut self.applier;
+        let is_start = matches!(progress, Progress::Changing(_)) && !record.is_command_pending;
+        record.progress = Some(progress);
+        if is_start && overlaps_disk_work(plan) {
+            return self.deployer.saved(Ok::<_, String>(()), Instant::now());
+        }
+
         let saved = self.applier.save().await.map_err(|error| self.fail(&error));
         self.deployer.saved(saved, Instant::now());
     }

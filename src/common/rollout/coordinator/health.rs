@@ -267,10 +267,9 @@ fn observe_hooks(state: &mut FleetState, before: &FleetState, evidence: &Evidenc
     for (group, known) in before.hooks_of(host) {
         let is_stopped = report.is_some_and(|report| report.stopped_hooks.contains(&group.hook));
         // A hook sends no step while the order holds back newer keys, so it cannot withdraw its request.
-        let deferred = hook_reports.find_deferred_index(host, group);
-        let is_deferred = known
-            .wanted()
-            .is_some_and(|wanted| deferred > Some(wanted.index));
+        let is_deferred = known.wanted().is_some_and(|wanted| {
+            hook_reports.find_deferred_index(host, group) > Some(wanted.index)
+        });
 
         if (is_stopped != known.is_stopped || is_deferred)
             && let Some(participant) = state.participant_mut(host, group)

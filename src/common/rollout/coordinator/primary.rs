@@ -48,16 +48,17 @@ pub(super) fn observe(
     timers: &mut Timers,
 ) {
     for (group, rollout) in &state.rollouts.clone() {
-        if has_ended_turn(before, group, rollout) && has_rivals(rollout) {
-            doubt(state, group);
-        }
-
+        let has_new_result = has_rivals(rollout) && has_ended_turn(before, group, rollout);
         // A single slow check must not release the primary. A flapping one must not prolong a doubt.
-        if rollout.primary_doubted_at.is_none() && has_lost_primary(state, before, rollout) {
+        let was_doubted = rollout.primary_doubted_at.is_some();
+        let has_new_doubt =
+            has_new_result || !was_doubted && has_lost_primary(state, before, rollout);
+        if has_new_doubt {
             doubt(state, group);
         }
 
-        if let Some(revision) = state.rollouts[group].primary_doubted_at
+        if (was_doubted || has_new_doubt)
+            && let Some(revision) = state.rollouts[group].primary_doubted_at
             && evidence.has_fresh_reports
             && timers.elapsed(Timer::PrimaryDoubted(group.clone(), revision))
                 >= find_proof_time(evidence, rollout)

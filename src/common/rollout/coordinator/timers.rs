@@ -107,6 +107,10 @@ impl Timers {
         *self.read(timer).deadline.get_or_insert(deadline) != deadline
     }
 
+    pub(super) fn is_running(&self, timer: &Timer) -> bool {
+        self.running.contains_key(timer)
+    }
+
     pub(super) fn stop(&mut self, timer: &Timer) {
         self.running.remove(timer);
     }

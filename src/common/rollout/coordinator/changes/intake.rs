@@ -46,7 +46,7 @@ pub(in crate::coordinator) fn take_new_changes(
 
     for change in new.into_iter().rev() {
         for earlier in in_progress.values() {
-            note_replacement(state, earlier, &change);
+            note_replacement(state, fleet, earlier, &change);
         }
         if let Some(undone) = change.undoes.and_then(|id| state.changes.get_mut(&id)) {
             undone.undone_by = Some(change.id);
@@ -148,7 +148,12 @@ fn cover_hooks(
 }
 
 /// Marks the `earlier` change as replaced if `later` modifies any of the same keys.
-fn note_replacement(state: &mut FleetState, earlier: &KeyChange, later: &KeyChange) {
+fn note_replacement(
+    state: &mut FleetState,
+    fleet: FleetHooks<'_>,
+    earlier: &KeyChange,
+    later: &KeyChange,
+) {
     let mut shared = later
         .keys
         .iter()
@@ -173,4 +178,7 @@ fn note_replacement(state: &mut FleetState, earlier: &KeyChange, later: &KeyChan
         since: record.replacement.map_or(later.since, |first| first.since),
         is_reversal,
     });
+
+    // Record the running turns now, because the next request may end one for the newer values.
+    trials::observe(record, fleet, Focus::All);
 }

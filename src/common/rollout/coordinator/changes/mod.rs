@@ -44,7 +44,7 @@ mod verdict;
 mod victims;
 
 use oxetcd_fleet::rollout::state::FleetState;
-use oxetcd_fleet::rollout::{Change, FleetRequest, Group};
+use oxetcd_fleet::rollout::{Change, FleetRequest, Group, RolloutStep};
 
 pub use self::departure::Departure;
 pub use self::hooks::FleetHooks;
@@ -61,7 +61,7 @@ use super::timers::Timers;
 #[derive(Clone, Copy)]
 pub(super) enum Focus<'a> {
     All,
-    /// The rollout of a hook that has sent a step. The next tick examines the others, or a change
+    /// The rollout of a hook that has sent a step other than a failure. The next tick examines the others, or a change
     /// would take time in proportion to the square of its hooks.
     Only(&'a Group),
 }
@@ -69,7 +69,8 @@ pub(super) enum Focus<'a> {
 impl<'a> Focus<'a> {
     pub(super) fn of(request: Option<&'a FleetRequest>) -> Self {
         if let Some(FleetRequest::Change(change)) = request
-            && let Change::Step { group, .. } = &**change
+            && let Change::Step { group, request, .. } = &**change
+            && !matches!(request.step, RolloutStep::Failed { .. })
         {
             return Self::Only(group);
         }
@@ -120,7 +121,7 @@ pub(super) fn observe(
                 fleet,
                 evidence,
             };
-            if let Some(verdict) = judge.decide(timers) {
+            if let Some(verdict) = judge.decide(timers, focus) {
                 has_ended_change = true;
                 change.outcome = verdict.outcome;
                 change.ended_at = Some(before.next_revision());

@@ -5,7 +5,7 @@
 
 use oxetcd_fleet::rollout::Phase;
 use oxetcd_fleet::rollout::state::{
-    ChangeRecord, CoveredHooks, ParticipantState, TrialState, Watch,
+    ChangeRecord, CoveredHooks, Participant, ParticipantState, TrialState, Watch,
 };
 
 use super::Focus;
@@ -90,6 +90,20 @@ fn advance_trial(
         TrialState::Passed => TrialState::Passed,
         TrialState::Running { host } => follow_turn(change, &fleet.find(&covered.group, host)),
 
+        // A trial matters only to a change that is replaced. Each update rewrites the record of all
+        // hooks, so a trial that goes well is recorded only then.
+        TrialState::Untried
+            if change.replacement.is_none() && !hooks().any(|hook| has_given_up(change, &hook)) =>
+        {
+            TrialState::Untried
+        }
+        TrialState::Untried if hooks().any(|hook| has_passed_turn(change, &hook)) => {
+            TrialState::Passed
+        }
+        TrialState::Untried if hooks().any(|hook| has_given_up(change, &hook)) => {
+            TrialState::Abandoned
+        }
+
         TrialState::Untried | TrialState::Abandoned => {
             let without_rollout =
                 || hooks().filter(|hook| hook.registered.is_none() && hook.reported.is_some());
@@ -109,6 +123,28 @@ fn advance_trial(
             }
         }
     }
+}
+
+/// Returns whether the hook has passed a turn with the values of `change`.
+fn has_passed_turn(change: &ChangeRecord, hook: &KnownHook<'_>) -> bool {
+    let has_had_turn = |participant: &Participant| {
+        participant
+            .installed
+            .find_turn_after(change.since)
+            .is_some()
+    };
+    change.has_values_at(hook.applied_index()) && hook.participant().is_none_or(has_had_turn)
+}
+
+/// Returns whether the hook has tried the values of `change`, and has failed or dropped that attempt.
+fn has_given_up(change: &ChangeRecord, hook: &KnownHook<'_>) -> bool {
+    let index = match hook.participant() {
+        Some(participant) => participant
+            .failure()
+            .map(|_| participant.attempt.view.index),
+        None => hook.abandoned_index(),
+    };
+    index.is_some_and(|index| change.has_values_at(index))
 }
 
 /// Returns how far the hook has got in applying `change`, judging by the hook's rollout phase.

@@ -14,6 +14,7 @@ use oxetcd_fleet::rollout::{
     AutomaticUndo, ChangeOutcome, HookResult, HookStage, Supersession, Suspect,
 };
 
+use super::Focus;
 use super::hooks::FleetHooks;
 use super::suspects::Incident;
 use super::victims::Victim;
@@ -58,7 +59,17 @@ struct Finding<'a> {
 
 impl<'a> Judge<'a> {
     /// Returns the change's final outcome, or `None` while the change is still in progress.
-    pub(super) fn decide(&self, timers: &mut Timers) -> Option<FinalOutcome> {
+    pub(super) fn decide(&self, timers: &mut Timers, focus: Focus<'_>) -> Option<FinalOutcome> {
+        // A step that is no failure can only end a change as its last one. The next tick looks for failures.
+        let is_timed = [Timer::LateReport(self.id), Timer::Victim(self.id)]
+            .iter()
+            .any(|timer| timers.is_running(timer));
+        let is_routine =
+            matches!(focus, Focus::Only(_)) && !is_timed && self.change.replacement.is_none();
+        if is_routine && self.has_advancing_hook() {
+            return None;
+        }
+
         if self.awaits_report() && timers.elapsed(Timer::LateReport(self.id)) < SILENCE {
             return None;
         }
@@ -124,9 +135,15 @@ impl<'a> Judge<'a> {
 
     /// Returns whether a hook has yet to finish the change, and is not stalled.
     fn has_advancing_hook(&self) -> bool {
-        self.change.list_hooks().any(|(group, host)| {
-            let result = self.fleet.find(group, host).rate(self.change.since);
-            result.stage.is_pending() && !self.is_stalled(&result)
+        // Begin at the end, because hooks tend to take their turns in the order of their names.
+        self.change.covered.iter().rev().any(|covered| {
+            covered.hosts.iter().rev().any(|host| {
+                let result = self
+                    .fleet
+                    .find(&covered.group, host)
+                    .rate(self.change.since);
+                result.stage.is_pending() && !self.is_stalled(&result)
+            })
         })
     }
 

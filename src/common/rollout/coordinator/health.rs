@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use oxetcd_fleet::rollout::change::RECORDS_MAX;
-use oxetcd_fleet::rollout::instances::KEYS_MAX;
+use oxetcd_fleet::rollout::instances::{KEYS_MAX, names_host};
 use oxetcd_fleet::rollout::presence::{AnnouncerState, SILENCE};
 use oxetcd_fleet::rollout::state::{FleetState, Health, Participant, Redundancy, ServiceInstance};
 use oxetcd_fleet::rollout::{Change, RebootRequest};
@@ -111,11 +111,13 @@ fn learn_from_reports(state: &mut FleetState, evidence: &Evidence<'_>) {
     let is_first_observation = state.is_migrating || state.revision == 1;
 
     for (host, report) in evidence.observed.hosts {
-        for service in report
-            .services
-            .iter()
-            .filter(|service| service.state.claims_key())
-        {
+        // A report can lag behind the first announcement. Without an owner, that key would count as healthy.
+        let is_own = |service: &&ObservedService| {
+            let mut segments = service.key.split('/');
+            service.state.claims_key()
+                || !report.is_silent() && segments.any(|segment| names_host(segment, host))
+        };
+        for service in report.services.iter().filter(is_own) {
             if !report.is_silent() && evidence.is_announced(&service.key) {
                 remember(state, host, &service.key, ServiceInstance::default());
             } else if report.is_silent() && is_first_observation {

@@ -581,10 +581,11 @@ fn record_pass(state: &mut FleetState, step: &HostRequest<'_>, view: &View, fact
     }
 
     let rollout = state.rollouts.entry(group.clone()).or_default();
-    // A first install of the last good values says nothing about the change that is rolling out.
+    // A first install of the last good values says nothing about the change that is rolling out, or
+    // that has been proven meanwhile.
     let is_proven = rollout
         .find_proven()
-        .is_some_and(|good| good.has_values_of(view));
+        .is_some_and(|good| good.has_values_of(view) || view.index < good.index);
     let has_joined = is_proven && turn.is_none() && before.installed.passed.is_none();
     rollout.participants.insert(host.to_owned(), participant);
     rollout.reconsider_halt(host, &before, view);

@@ -131,6 +131,21 @@ impl World {
         }
     }
 
+    /// Counts the last turn of a forgotten host as a failed attempt, in each rollout that the host has halted.
+    pub(super) fn note_lost_turns(&mut self, host: usize) {
+        for id in self.hosts[host].hooks.clone() {
+            let grant = &self.judge.grants[id];
+            let (index, config) = (grant.index, grant.config);
+            let group = &self.deployments[self.hooks[id].deployment].group;
+            let halt = self.cluster.replica.find_halt(group);
+
+            if halt.is_some_and(|(name, _)| name == self.hosts[host].name) {
+                self.judge.attempts[id].fail(index, config);
+                self.note_failed_files(id, config);
+            }
+        }
+    }
+
     pub(crate) fn note_plain_attempt(
         &mut self,
         host: usize,

@@ -224,7 +224,14 @@ impl World {
                 | Change::ReleaseHost { host, .. }
                 | Change::Forget(host),
                 _,
-            ) => self.note_release(self.find_host(host), matches!(change, Change::Forget(_))),
+            ) => {
+                let (host, is_forgotten) =
+                    (self.find_host(host), matches!(change, Change::Forget(_)));
+                if is_forgotten {
+                    self.note_lost_turns(host);
+                }
+                self.note_release(host, is_forgotten);
+            }
             (Change::Resume { group, .. }, _) => self.note_resume(group),
             _ => {}
         }

@@ -220,13 +220,15 @@ impl World {
             .map(|change| change.write.id)
     }
 
-    /// Judges a turn during a pause. It may take values back, but brings a host none that has passed nowhere.
+    /// Judges a turn during a pause. It may take values back, but brings a host none that has passed nowhere,
+    /// unless root has overridden its wait.
     pub(super) fn check_pause(&mut self, id: usize) {
         let hook = &self.hooks[id];
         let grant = &self.judge.grants[id];
         if !self.judge.deployments[hook.deployment].is_paused
             || hook.is_command_pending
             || grant.is_repeated
+            || grant.is_overridden
         {
             return;
         }

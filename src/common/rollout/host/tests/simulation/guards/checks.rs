@@ -17,11 +17,23 @@ pub(super) const UNTRIED_COMMAND: &str = "runs an untried command without a turn
 pub(super) struct Witness {
     /// The latest expiring value of the primary.
     fact: Option<u64>,
+    /// The latest such value that a rollback must keep. It takes back one that has replaced a permanent key.
+    kept_fact: Option<u64>,
+    /// The index of the last version in which the host has known the primary as a fact.
+    settled: usize,
     /// The commands that have passed in a turn.
     pub(super) commands: BTreeSet<u64>,
 }
 
 impl Witness {
+    /// Records that these files have passed in a turn.
+    pub(super) fn note_pass(&mut self, files: &Files) {
+        self.commands.insert(files.release.command);
+        if files.values.get(PRIMARY).copied() == self.fact {
+            self.kept_fact = self.fact;
+        }
+    }
+
     /// Checks the files that the host's command is about to load.
     pub(super) fn check_load(
         &mut self,
@@ -42,7 +54,7 @@ impl Witness {
             let mut first = released;
             if loaded.is_none() && key == PRIMARY {
                 let mut versions = store.versions.iter();
-                let known = versions.position(|version| version.find(key) == self.fact);
+                let known = versions.position(|version| version.find(key) == self.kept_fact);
                 first = first.max(known.unwrap_or(0));
             }
 
@@ -53,36 +65,56 @@ impl Witness {
 
         let loaded = files.values.get(PRIMARY);
         let mut versions = store.versions.iter();
-        if loaded.is_some() && versions.any(|version| version.expiring.get(PRIMARY) == loaded) {
+        if loaded.is_some()
+            && let Some(index) =
+                versions.position(|version| version.expiring.get(PRIMARY) == loaded)
+        {
             if loaded.copied() < self.fact {
                 return Err(OLDER_FACT);
             }
             self.fact = loaded.copied();
+            let mut untried = store.versions[..index].iter().skip(self.settled);
+            if !has_turn || untried.all(|version| !version.permanent.contains_key(PRIMARY)) {
+                self.kept_fact = self.fact;
+                self.settled = index;
+            }
         }
         Ok(())
     }
-}
 
-/// Returns whether `files` follow the primary promptly. That is not required while it is a permanent key,
-/// or while the host has yet to apply the change in which it has replaced one.
-pub(super) fn is_following(files: &Files, connected_at: u64, store: &Store, now: u64) -> bool {
-    let Some(deadline) = now
-        .checked_sub(FACT_DELAY_MAX)
-        .filter(|time| *time > connected_at)
-    else {
-        return true;
-    };
+    /// Returns whether `files` follow the primary promptly. That is not required while it is a permanent key,
+    /// or while the host has yet to apply the change in which it has replaced one.
+    pub(super) fn is_following(
+        &self,
+        files: &Files,
+        connected_at: u64,
+        store: &Store,
+        now: u64,
+    ) -> bool {
+        let Some(deadline) = now
+            .checked_sub(FACT_DELAY_MAX)
+            .filter(|time| *time > connected_at)
+        else {
+            return true;
+        };
 
-    let first = (store.versions).partition_point(|version| version.time <= deadline) - 1;
-    let loaded = files.values.get(PRIMARY).copied();
-    let mut earlier = store.versions[..=first].iter().rev();
-    let before_expiring = earlier.find(|version| !version.expiring.contains_key(PRIMARY));
-    let is_replacement =
-        before_expiring.is_some_and(|version| version.permanent.contains_key(PRIMARY));
+        let first = (store.versions).partition_point(|version| version.time <= deadline) - 1;
+        let loaded = files.values.get(PRIMARY).copied();
 
-    files.release.keys.contains_key(PRIMARY)
-        || is_replacement && loaded.is_none()
-        || store.versions[first..].iter().any(|version| {
-            version.permanent.contains_key(PRIMARY) || version.find(PRIMARY) == loaded
-        })
+        // A removal ends a replacement, but a host can miss one that is short or precedes its connection.
+        let earlier = store.versions[..=first].array_windows().skip(self.settled);
+        let is_replacement = earlier.rev().find_map(|[version, next]| {
+            let is_noticed = next.time > version.time.max(connected_at) + FACT_DELAY_MAX;
+            match version.find(PRIMARY) {
+                None => is_noticed.then_some(false),
+                Some(_) => version.permanent.contains_key(PRIMARY).then_some(true),
+            }
+        });
+
+        files.release.keys.contains_key(PRIMARY)
+            || is_replacement == Some(true) && loaded.is_none()
+            || store.versions[first..].iter().any(|version| {
+                version.permanent.contains_key(PRIMARY) || version.find(PRIMARY) == loaded
+            })
+    }
 }

@@ -17,7 +17,7 @@ use oxetcd_fleet::rollout::{
 };
 use oxetcd_testing::random::Random;
 
-use self::checks::{FOREIGN_VALUES, OLDER_FACT, UNTRIED_COMMAND, Witness, is_following};
+use self::checks::{FOREIGN_VALUES, OLDER_FACT, UNTRIED_COMMAND, Witness};
 use self::host::{Files, Host, Release};
 use self::store::{PRIMARY, Store, VALUE};
 use super::name;
@@ -281,7 +281,9 @@ impl World {
         let host = &self.hosts[number];
         match (&host.disk.files, &host.disk.good) {
             (Some(files), Some(good)) if !good.release.keys.contains_key(PRIMARY) => {
-                let is_prompt = is_following(files, host.offline_until, &self.store, self.now);
+                let witness = &self.witnesses[number];
+                let is_prompt =
+                    witness.is_following(files, host.offline_until, &self.store, self.now);
                 is_prompt.then_some(()).ok_or("lags behind the primary")
             }
             _ => Ok(()),
@@ -380,7 +382,7 @@ impl World {
         }
 
         if let (Ok(()), TrialKind::Change, Some(good)) = (&result, trial.kind, &host.disk.good) {
-            self.witnesses[number].commands.insert(good.release.command);
+            self.witnesses[number].note_pass(good);
         }
         let facts = host.to_facts(self.now);
         host.deployer().finish(&trial, result, &facts, now);

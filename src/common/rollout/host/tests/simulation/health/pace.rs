@@ -23,7 +23,7 @@ const SITUATIONS: &[&str] = &[
 
 const PINNED: &[PinnedSeed] = &[
     PinnedSeed {
-        seed: 1_138,
+        seed: 182,
         case: "hosts recover together",
         situations: &[
             "failing dependency",
@@ -82,12 +82,12 @@ const PINNED: &[PinnedSeed] = &[
         situations: &["trial: crash loop", "postponed turn"],
     },
     PinnedSeed {
-        seed: 41_565,
+        seed: 9,
         case: "all hosts are drained during their turns",
         situations: &["host drain", "failed rollback", "wait: last instance"],
     },
     PinnedSeed {
-        seed: 48_241,
+        seed: 66,
         case: "a failed undo rolls back into a crash loop",
         situations: &["trial: crash loop", "trial: rollback"],
     },

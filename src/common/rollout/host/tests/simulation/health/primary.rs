@@ -35,7 +35,7 @@ const PINNED: &[PinnedSeed] = &[
         situations: &["switchover during a turn", "wait: primary goes last"],
     },
     PinnedSeed {
-        seed: 1_126,
+        seed: 1_165,
         case: "an edit ends the retry of a rollback after a cancelled change",
         situations: &["cancelled change after a failed rollback"],
     },

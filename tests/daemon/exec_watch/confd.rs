@@ -184,8 +184,10 @@ fn write_installation(site: &Site, settings: &str) {
     site.shell("mkdir -p confd/conf.d/web confd/templates");
     site.write("confd/confd.toml", settings);
     site.write("confd/templates/t", "{{range getvs `/up/*`}}{{.}};{{end}}");
+    let has_prefix = settings.to_lowercase().contains("prefix");
+    let prefix = if has_prefix { "" } else { "/test" };
     let resource = format!(
-        "[template]\nsrc = 't'\ndest = {:?}\nkeys = ['/up']\nprefix = '/test'\nreload_cmd = 'true'",
+        "[template]\nsrc = 't'\ndest = {:?}\nkeys = ['/up']\nprefix = '{prefix}'\nreload_cmd = 'true'",
         site.path("up")
     );
     site.write("confd/conf.d/web/up.toml", &resource);
@@ -206,7 +208,9 @@ fn a_resource_gets_the_settings_of_its_installation() {
         ("prefix = '/prod'", "--prefix /own", "key: /own/up\n", true),
         ("backend = 'etcdv3'", "", "api: v3\nkey: /test/up\n", true),
         ("backend = 'consul'", "--api v3", "api: v3\n", true),
+        ("", "--prefix /own", "key: /own/up\n", true),
         ("sync-only = true", "", "key: /test/up\n", false),
+        ("sync_only = true", "", "key: /test/up\n", false),
     ] {
         write_installation(&site, settings);
         let ran = convert(flags);

@@ -30,6 +30,7 @@ pub(super) struct Confd {
     pub(super) directory: PathBuf,
     templates: PathBuf,
     given_api: Option<Api>,
+    given_prefix: Option<String>,
 }
 
 pub(super) struct ConvertedHook {
@@ -96,13 +97,11 @@ impl Confd {
         settings_file: Option<PathBuf>,
         matches: &ArgMatches,
     ) -> Result<Self, Exit> {
-        let mut settings = match &settings_file {
+        let settings = match &settings_file {
             Some(file) => Settings::parse(&read(file)?).map_err(|error| invalid(file, error))?,
             None => Settings::default(),
         };
-        if let Some(prefix) = args::text(matches, "prefix").filter(|prefix| !prefix.is_empty()) {
-            settings.prefix = prefix.to_owned();
-        }
+        let given_prefix = args::text(matches, "prefix").filter(|prefix| !prefix.is_empty());
 
         let is_api_given = matches.value_source("api") == Some(ValueSource::CommandLine);
         Ok(Self {
@@ -111,6 +110,7 @@ impl Confd {
             templates: choose_templates(&directory, matches),
             directory,
             given_api: is_api_given.then(|| read_api(matches)),
+            given_prefix: given_prefix.map(String::from),
         })
     }
 
@@ -172,6 +172,9 @@ impl Confd {
     pub(super) fn convert(&self, path: &Path) -> Result<ConvertedHook, Exit> {
         let resource = Resource::parse(&read(path)?, &self.settings.prefix);
         let mut resource = resource.map_err(|error| invalid(path, error))?;
+        if let Some(prefix) = &self.given_prefix {
+            resource.set_prefix(prefix);
+        }
         if self.settings.is_sync_only {
             resource.remove_commands();
         }

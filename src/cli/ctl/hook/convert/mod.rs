@@ -42,7 +42,7 @@ pub(crate) fn command() -> Command {
         .args([
             args::file("Directory of confd, its configuration file, or a template resource.").required(true),
             directory("templates", "Directory of the templates (default: templates, beside conf.d)."),
-            args::option("prefix", "KEY", "Prefix of all keys (default: that of confd.toml, or else of the resource)."),
+            args::option("prefix", "KEY", "Prefix of all keys (default: that of confd.toml or of the resource)."),
             api_option("Keyspace of the keys (default: v3 for confd's backend etcdv3, or else v2).").hide_default_value(true),
             directory("to", "For an installation, the directory that gets hooks.d and client.conf (default: /etc/oxetcd if it exists, or else /etc/etcd)."),
             args::switch("hooks-only", "For an installation, write no client.conf."),

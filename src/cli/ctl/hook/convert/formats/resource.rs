@@ -17,6 +17,9 @@ use oxetcd_template::watched::tree::{Tree, clean, is_within};
 
 use super::{parse_table, to_lowercase};
 
+/// The maintained fork of confd, which has more settings, and reads some of the original's differently.
+const FORK: &str = "abtreece/confd";
+
 /// The `[template]` table of a confd resource. Empty strings and negative IDs mean "not set".
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
@@ -29,10 +32,19 @@ pub(crate) struct Resource {
     mode: String,
     uid: Option<i64>,
     gid: Option<i64>,
+    owner: String,
+    group: String,
     check_cmd: String,
     reload_cmd: String,
+    output_format: String,
     #[serde(flatten)]
     others: BTreeMap<String, Value>,
+    /// The prefix of `confd.toml`, if the resource has its own too.
+    #[serde(skip)]
+    rival_prefix: Option<String>,
+    /// Whether the file has a `[backend]` table, with which the fork reads another store.
+    #[serde(skip)]
+    has_backend: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -40,9 +52,8 @@ pub(crate) struct Resource {
 pub(crate) struct ResourceError(String);
 
 impl Resource {
-    /// Parses a confd template resource from TOML. A non-empty `prefix`, which is confd's global
-    /// key prefix, overrides the resource's own prefix.
-    pub(crate) fn parse(text: &str, prefix: &str) -> Result<Self, ResourceError> {
+    /// Parses a confd template resource from TOML. `global_prefix` is the key prefix of `confd.toml`.
+    pub(crate) fn parse(text: &str, global_prefix: &str) -> Result<Self, ResourceError> {
         let mut file = parse_table(text).map_err(|error| ResourceError(error.to_string()))?;
         let Some(Value::Table(table)) = file.remove("template") else {
             return Err(ResourceError(String::from("it has no table [template]")));
@@ -55,12 +66,20 @@ impl Resource {
             return Err(ResourceError(String::from("`src` and `dest` are required")));
         }
 
-        resource.prefix = clean(if prefix.is_empty() {
-            &resource.prefix
-        } else {
-            prefix
-        });
+        resource.has_backend = file.contains_key("backend");
+        resource.prefix = clean(&resource.prefix);
+        if resource.prefix == "/" {
+            resource.prefix = clean(global_prefix);
+        } else if !global_prefix.is_empty() {
+            resource.rival_prefix = Some(clean(global_prefix));
+        }
         Ok(resource)
+    }
+
+    /// Overrides the prefixes of both the resource and `confd.toml`.
+    pub(crate) fn set_prefix(&mut self, prefix: &str) {
+        self.prefix = clean(prefix);
+        self.rival_prefix = None;
     }
 
     /// Returns whether a TOML text has the table of a resource.
@@ -78,7 +97,7 @@ impl Resource {
     /// Also returns remarks for the user about the conversion.
     pub(crate) fn to_hook(&self, text: &str, api: Api) -> (String, Vec<Remark>) {
         let (mut template, mut remarks) = translate(text, &self.header());
-        let mut errors = Vec::new();
+        let mut errors = self.list_disagreements();
         if remarks.is_empty() {
             errors.extend(
                 check_syntax("the converted template", &template)
@@ -97,6 +116,13 @@ impl Resource {
             self.options(&mut errors)
         );
 
+        let command = self.command().unwrap_or_else(|| {
+            errors.push(String::from(
+                "`reload_cmd` has an action other than {{.dest}}",
+            ));
+            self.reload_cmd.clone()
+        });
+
         let problems = parse(&format!("{head}    inline: x"))
             .err()
             .unwrap_or_default();
@@ -106,8 +132,8 @@ impl Resource {
         }
 
         let mut hook = format!("{head}    inline: {}\n", block(&template));
-        if !self.reload_cmd.trim().is_empty() {
-            hook.push_str(&format!("command: {}\n", json(&self.reload_cmd)));
+        if !command.trim().is_empty() {
+            hook.push_str(&format!("command: {}\n", json(&command)));
         }
         if hook.len() as u64 > SIZE_MAX {
             errors.push(String::from("the hook file is larger than 1 MiB"));
@@ -121,6 +147,31 @@ impl Resource {
             }));
         }
         (hook, remarks)
+    }
+
+    /// Describes the settings with which confd and its fork write different files.
+    fn list_disagreements(&self) -> Vec<String> {
+        let mut errors = Vec::new();
+        if let Some(global) = &self.rival_prefix {
+            errors.push(format!(
+                "both confd.toml and the resource have a prefix, so confd reads {}, and {FORK} reads {}; \
+                 set the prefix in only one of them, or pass --prefix",
+                excerpt(global),
+                excerpt(&clean(&format!("{global}/{}", self.prefix)))
+            ));
+        }
+        if self.has_backend {
+            errors.push(format!(
+                "with a [backend] table, {FORK} reads another store, but all hooks read one cluster; \
+                 copy the keys there, and remove the table"
+            ));
+        }
+        if !self.output_format.is_empty() {
+            errors.push(format!(
+                "with `output_format`, {FORK} refuses an invalid file; replace that setting by a `check_cmd`"
+            ));
+        }
+        errors
     }
 
     fn header(&self) -> String {
@@ -142,18 +193,14 @@ impl Resource {
             errors.push(String::from("`mode` is not an octal number"));
         }
 
-        let ids = [self.uid, self.gid].map(|id| {
+        // A number wins over a name, as in the fork.
+        let accounts = [(self.uid, &self.owner), (self.gid, &self.group)].map(|(id, name)| {
             id.filter(|id| *id >= 0)
-                .map(|id| id.to_string())
-                .unwrap_or_default()
+                .map_or_else(|| name.clone(), |id| id.to_string())
         });
-        let owner = if ids.concat().is_empty() {
-            String::new()
-        } else {
-            ids.join(":")
-        };
+        let owner = accounts.join(":").trim_suffix(':').to_owned();
 
-        let check = self.check().unwrap_or_else(|| {
+        let check = fill_in(&self.check_cmd, ".src", "{{path}}").unwrap_or_else(|| {
             errors.push(String::from(
                 "`check_cmd` has an action other than {{.src}}",
             ));
@@ -167,23 +214,21 @@ impl Resource {
             .collect()
     }
 
-    fn check(&self) -> Option<String> {
-        let pieces = scan(&self.check_cmd).into_iter().map(|piece| match piece {
-            Piece::Text(text) => Some(text),
-            Piece::Trimmed(_) => Some(""),
-            Piece::Action(_, action) => (action == ".src").then_some("{{path}}"),
-        });
-        pieces.collect()
+    /// Returns `reload_cmd`, with the fork's `{{.dest}}` filled in. A command without the fork's actions stays
+    /// as it is, because confd passes its braces on, as in `docker ps --format {{.ID}}`.
+    fn command(&self) -> Option<String> {
+        let is_of_fork = |piece: &Piece<'_>| matches!(piece, Piece::Action(_, ".src" | ".dest"));
+        if scan(&self.reload_cmd).iter().any(is_of_fork) {
+            fill_in(&self.reload_cmd, ".dest", &self.dest)
+        } else {
+            Some(self.reload_cmd.clone())
+        }
     }
 
     fn notes(&self, keys: &[String]) -> Vec<String> {
         let unknown = self.others.keys().take(REMARKS_MAX);
-        let unknown = unknown.map(|name| {
-            format!(
-                "`{}` is not a key of confd's, which ignores it; left out",
-                excerpt(name)
-            )
-        });
+        let unknown =
+            unknown.map(|name| format!("`{}` has no counterpart; left out", excerpt(name)));
 
         let others = [
             (
@@ -249,6 +294,16 @@ impl Resource {
             Some(error.to_string())
         })
     }
+}
+
+/// Replaces each action `name` of a command by `value`. Returns `None` if the command has another action.
+fn fill_in(command: &str, name: &str, value: &str) -> Option<String> {
+    let pieces = scan(command).into_iter().map(|piece| match piece {
+        Piece::Text(text) => Some(text),
+        Piece::Trimmed(_) => Some(""),
+        Piece::Action(_, action) => (action == name).then_some(value),
+    });
+    pieces.collect()
 }
 
 /// Removes duplicates, and any key whose ancestor is also in `keys`. Preserves the order. The keys

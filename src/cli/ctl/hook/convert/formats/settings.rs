@@ -61,7 +61,7 @@ impl Settings {
         Ok(Self {
             confdir: table.take_text("confdir")?,
             prefix: table.take_text("prefix")?,
-            is_sync_only: table.take_switch("sync-only")?,
+            is_sync_only: table.take_switch("sync-only")? | table.take_switch("sync_only")?,
             connection: Connection {
                 nodes: table.take_texts("nodes")?,
                 ca_file: table.take_text("client_cakeys")?,

@@ -16,6 +16,7 @@ mod documents;
 mod drop_in;
 mod edits;
 mod embedded;
+mod etcd3_options;
 mod examples;
 mod expansion;
 mod expected;

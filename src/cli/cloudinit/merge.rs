@@ -27,6 +27,8 @@ pub struct HostState {
     pub etcd_files: Vec<(String, String)>,
     /// The paths of the drop-ins that the host's services have.
     pub drop_ins: Vec<String>,
+    /// The paths of the files in the credential store.
+    pub credentials: Vec<String>,
     /// Whether `/etc/oxetcd` has taken the place of `/etc/etcd`.
     pub has_separate_directory: bool,
 }

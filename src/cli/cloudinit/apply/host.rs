@@ -143,6 +143,7 @@ impl<'o> Host<'o> {
             hooks: self.hooks(),
             etcd_files: self.read_etcd_files(),
             drop_ins: self.list_drop_ins(),
+            credentials: self.list_entries(paths::CREDENTIAL_STORE.trim_suffix('/'), ""),
             has_separate_directory: find_directory_in_use(&self.root) == SEPARATE_DIRECTORY,
         }
     }

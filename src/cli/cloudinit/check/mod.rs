@@ -53,7 +53,7 @@ pub(crate) fn check(
         users,
         key_holders: users::key_holders(document, accounts, ssh_user, report),
         files: files::check(document, accounts, &new_groups, report),
-        environments: variables::environments(document, report),
+        environments: variables::environments(document, host, report),
         flannel: variables::checked(&document.flannel, "coreos.flannel", report),
         units: units::check(&document.units, report),
         hooks: hooks::check(document, &host.hooks, report),

@@ -13,15 +13,17 @@ use oxetcd_system::config::validate::invalid_variables::find_invalid_variables;
 use oxetcd_system::host::systemd::sandbox;
 
 use crate::document::{Document, Unit, Variables};
-use crate::merge::NAME;
+use crate::merge::{HostState, NAME};
+use crate::paths::CREDENTIAL_STORE;
 use crate::quote;
 use crate::substitute::{HOST_LABEL, HOSTNAME, find_misspelled, unknown_hostname};
 
 pub(super) fn environments(
     document: &Document,
+    host: &HostState,
     report: &mut Report,
 ) -> BTreeMap<&'static str, BTreeMap<String, String>> {
-    check_etcd(document, report);
+    check_etcd(document, host, report);
     check_window(&document.locksmith, report);
 
     let mut environments = BTreeMap::new();
@@ -107,10 +109,15 @@ fn note_missing_join_auth(document: &Document, report: &mut Report) {
 
 /// Reports the option values that would prevent etcd from starting, with the messages that the
 /// daemon would print. Leaves the values unchanged.
-fn check_etcd(document: &Document, report: &mut Report) {
+fn check_etcd(document: &Document, host: &HostState, report: &mut Report) {
     let etcd = &document.etcd;
     let lookup = |name: &str| etcd.get(name).map(String::from);
-    for (name, error) in find_invalid_variables(lookup) {
+    let has_credential = |name: &str| {
+        let written = document.list_paths().map(|path| &path.value);
+        let mut paths = written.chain(&host.credentials);
+        paths.any(|path| path.strip_prefix(CREDENTIAL_STORE) == Some(name))
+    };
+    for (name, error) in find_invalid_variables(lookup, has_credential) {
         if let Some(variable) = etcd.values.get(&name) {
             report.no_start(variable.position, error);
         }
@@ -225,7 +232,7 @@ mod tests {
             document.etcd.values.insert(String::from(*name), variable);
         }
         let mut report = Report::default();
-        check_etcd(&document, &mut report);
+        check_etcd(&document, &HostState::default(), &mut report);
         assert!(!report.has_errors(), "the document is applied");
         report.to_text("f")
     }

@@ -3,7 +3,6 @@
 use serde_json::{Value, json};
 
 use oxetcd_hookfile::announce_settings::{self, SETTINGS};
-use oxetcd_system::config::table::etcd2::HONOURED;
 
 use super::variables::{Kind, etcd_options};
 use super::{UNSUPPORTED, etcd2};
@@ -70,10 +69,6 @@ fn describe(shape: Shape) -> Value {
 
 fn describe_etcd() -> Value {
     let mut schema = describe_table(SECRETS);
-    for name in HONOURED {
-        schema["properties"][name] = describe(Shape::Text);
-    }
-
     for option in etcd_options() {
         let mut property = match option.kind {
             Kind::Text => describe(Shape::Text),

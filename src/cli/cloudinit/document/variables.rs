@@ -6,9 +6,8 @@ use oxetcd_base::util::redact;
 use oxetcd_base::yaml::node::{Entry, Node, Value};
 use oxetcd_base::yaml::report::{Position, Report, quoted};
 use oxetcd_base::yaml::scalar::{parse_bool, parse_float, parse_integer};
-use oxetcd_system::config::etcd2;
 use oxetcd_system::config::sources::protection::{self, is_security_key};
-use oxetcd_system::config::table::{ETCD_OPTIONS, Form, OptionSpec, Section};
+use oxetcd_system::config::table::{ETCD_OPTIONS, Form, OptionSpec, Section, etcd3};
 use oxetcd_system::config::validate::proxy::parse_mode;
 
 use super::credentials::{self, Credentials};
@@ -150,6 +149,15 @@ pub(super) fn etcd(
                 report.note(entry.position, message);
             }
 
+            if option.key == "discovery_password" {
+                let message = format!(
+                    "coreos.etcd.{} has no effect, and all users could read it in the drop-in; remove it",
+                    entry.written
+                );
+                report.error(entry.position, message);
+                continue;
+            }
+
             let text = entry.value.scalar().unwrap_or_default();
             if let Some(kind) = protection::find_secret(&option.variable, text) {
                 let message = format!(
@@ -161,19 +169,14 @@ pub(super) fn etcd(
             }
 
             let value = value(&entry, "coreos.etcd", option.kind, report);
-            variables.set(&option.variable, value, entry.position);
-        } else if let Some(option) = etcd2::find(&entry.name) {
-            let name = &entry.name;
-            let use_instead = option.use_instead();
-            if !etcd2::HONOURED.contains(&option.name) {
+            if option.key == "force_new_cluster" && value.as_deref() == Some("true") {
                 let message = format!(
-                    "{name} is an option of etcd 2 or 3, and has its meaning in etcd 3; otherwise {use_instead}"
+                    "{} would drop the other members at every start; start etcd once with -force-new-cluster",
+                    entry.written
                 );
                 report.warning(entry.position, message);
             }
-            let value = value(&entry, "coreos.etcd", Kind::Text, report);
-            let variable = format!("ETCD_{}", entry.name.to_ascii_uppercase());
-            variables.set(&variable, value, entry.position);
+            variables.set(&option.variable, value, entry.position);
         } else {
             refuse_unknown(&entry, "coreos.etcd", &names, report);
         }
@@ -334,7 +337,22 @@ pub(super) fn etcd_options() -> Vec<EtcdOption> {
             ignored: option.section == Section::Ignored,
         })
     };
-    ETCD_OPTIONS.iter().flat_map(of_option).collect()
+    let of_etcd3 = etcd3::list_unshared().map(|option| EtcdOption {
+        key: option.name.replace('-', "_"),
+        variable: option.variable(),
+        kind: if option.form == Form::Switch {
+            Kind::Bool
+        } else {
+            Kind::List
+        },
+        help: option.describe(),
+        ignored: option.is_ignored(),
+    });
+    ETCD_OPTIONS
+        .iter()
+        .flat_map(of_option)
+        .chain(of_etcd3)
+        .collect()
 }
 
 fn kind(option: &OptionSpec) -> Kind {
@@ -477,7 +495,6 @@ mod tests {
     fn the_keys_of_etcd_are_unique() {
         let mut keys: Vec<String> = etcd_options().into_iter().map(|one| one.key).collect();
         assert!(keys.contains(&String::from("peer_addr")));
-        assert!(keys.iter().all(|key| etcd2::find(key).is_none()));
         let all = keys.len();
         keys.sort();
         keys.dedup();

@@ -10,6 +10,7 @@ use crate::config::origin::Source;
 use crate::config::table::OptionId;
 use crate::config::values::TlsFiles;
 use crate::config::values::tls_policy::Managed;
+use crate::host::systemd::CREDENTIAL_STORE;
 
 /// The credential with a configuration file, which is used in place of the system's.
 pub const CONFIG: &str = "etcd.conf";
@@ -98,15 +99,32 @@ pub(crate) fn read(directory: &Path, is_set: impl Fn(OptionId) -> bool) -> Layer
     read_groups(GROUPS, directory, is_set)
 }
 
+/// Returns the options that the credentials will set, if those exist for which `has_credential` holds.
+pub(crate) fn predict(
+    has_credential: impl Fn(&str) -> bool,
+    is_set: impl Fn(OptionId) -> bool,
+) -> Layer {
+    let find = |name: &str| has_credential(name).then(|| Path::new(CREDENTIAL_STORE).join(name));
+    find_groups(GROUPS, find, is_set)
+}
+
 fn read_groups(groups: &[Group], directory: &Path, is_set: impl Fn(OptionId) -> bool) -> Layer {
+    let find = |name: &str| Some(directory.join(name)).filter(|path| is_given(path));
+    find_groups(groups, find, is_set)
+}
+
+fn find_groups(
+    groups: &[Group],
+    find: impl Fn(&str) -> Option<PathBuf>,
+    is_set: impl Fn(OptionId) -> bool,
+) -> Layer {
     let mut layer = Layer::default();
     for group in groups {
         if group.iter().any(|(key, _)| is_set(*key)) {
             continue;
         }
         for (key, names) in *group {
-            let mut files = names.iter().map(|name| (name, directory.join(name)));
-            if let Some((name, path)) = files.find(|(_, path)| is_given(path)) {
+            if let Some((name, path)) = names.iter().find_map(|name| Some((name, find(name)?))) {
                 let source = Source::Credential(String::from(*name));
                 layer.set(*key, source, path.display().to_string());
             }

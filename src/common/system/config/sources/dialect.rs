@@ -17,9 +17,8 @@ pub(crate) enum Dialect {
 impl Dialect {
     /// Returns the options, without those that are ours too.
     pub(super) fn options(self) -> impl Iterator<Item = &'static Etcd3Option> {
-        etcd3::OPTIONS.iter().filter(move |option| match self {
-            Self::Own => etcd2::find_honoured(option.name).is_some(),
-            Self::Etcd3 => option.shared().is_none(),
+        etcd3::list_unshared().filter(move |option| {
+            self == Self::Etcd3 || etcd2::find_honoured(option.name).is_some()
         })
     }
 

@@ -44,7 +44,7 @@ pub(crate) fn read(lookup: impl Fn(&str) -> Option<OsString>) -> Result<Layer, C
 }
 
 /// Reads the variables as [`read`] does, with the options of etcd that `dialect` has.
-pub(super) fn read_as(
+pub(crate) fn read_as(
     dialect: Dialect,
     lookup: impl Fn(&str) -> Option<OsString>,
 ) -> Result<Layer, ConfigError> {

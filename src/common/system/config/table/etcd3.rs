@@ -6,10 +6,10 @@ use super::{Form, OptionId};
 
 /// An option of etcd 3.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Etcd3Option {
+pub struct Etcd3Option {
     /// The flag without dashes, which is also its key in YAML.
-    pub(crate) name: &'static str,
-    pub(crate) form: Form,
+    pub name: &'static str,
+    pub form: Form,
     pub(crate) outcome: Outcome,
 }
 
@@ -28,8 +28,22 @@ pub(crate) enum Outcome {
 
 impl Etcd3Option {
     /// Returns the name of its variable.
-    pub(crate) fn variable(&self) -> String {
+    pub fn variable(&self) -> String {
         format!("ETCD_{}", self.name.to_ascii_uppercase().replace('-', "_"))
+    }
+
+    /// Returns a description of the option's effect.
+    pub fn describe(&self) -> &'static str {
+        match self.outcome {
+            Same(id) => id.spec().help,
+            Honoured(text) | NoEffect(text) => text,
+            Refused(_) => "This option is not supported.",
+        }
+    }
+
+    /// Returns whether the daemon accepts the option, and then ignores it.
+    pub fn is_ignored(&self) -> bool {
+        matches!(self.outcome, NoEffect(_))
     }
 
     /// Returns our option that has the same flag and the same variable.
@@ -39,6 +53,11 @@ impl Etcd3Option {
         };
         (id.spec().variables.contains(&self.variable().as_str())).then_some(id)
     }
+}
+
+/// Lists the options, without those that are ours too.
+pub fn list_unshared() -> impl Iterator<Item = &'static Etcd3Option> {
+    OPTIONS.iter().filter(|option| option.shared().is_none())
 }
 
 /// Returns the option with this flag.

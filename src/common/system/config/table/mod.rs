@@ -5,7 +5,7 @@
 
 pub(crate) mod deprecated;
 pub mod etcd2;
-pub(crate) mod etcd3;
+pub mod etcd3;
 pub mod help;
 mod rows;
 

@@ -3,24 +3,41 @@
 use std::ffi::OsString;
 
 use super::Merged;
-use super::member::MemberConfig;
+use super::etcd3::{Translation, parse_initial_cluster};
 use crate::config::errors::ConfigError;
 use crate::config::origin::Source;
-use crate::config::sources::env;
 use crate::config::sources::layer::Layer;
+use crate::config::sources::{Dialect, credentials, env};
 use crate::config::table::{ETCD_OPTIONS, OptionId};
 
 /// Stands for the host name, which is not known here.
 const HOSTNAME: &str = "host";
 
 /// The names of the variables with which a member would not start, each with the error message. Files are not
-/// read, since they may not exist yet. `lookup` returns the value of a variable.
-pub fn find_invalid_variables(lookup: impl Fn(&str) -> Option<String>) -> Vec<(String, String)> {
+/// read, since they may not exist yet. `lookup` returns the value of a variable, and `has_credential` tells whether
+/// the member will get the credential of that name.
+pub fn find_invalid_variables(
+    lookup: impl Fn(&str) -> Option<String>,
+    has_credential: impl Fn(&str) -> bool,
+) -> Vec<(String, String)> {
     let mut found = Vec::new();
-    let Ok(mut layer) = env::read(|variable| lookup(variable).map(OsString::from)) else {
+    let lookup = |variable: &str| lookup(variable).map(OsString::from);
+    let Ok(mut layer) = env::read_as(Dialect::Etcd3, lookup) else {
         return found;
     };
-    if layer.find(OptionId::PeersFile).is_some() && layer.find(OptionId::Peers).is_none() {
+    layer.extend_below(credentials::predict(has_credential, |id| {
+        layer.find(id).is_some()
+    }));
+
+    // Only the host itself can read a file of peers, and find its own entry in a static list.
+    let is_static = layer
+        .get_etcd("initial-cluster", parse_initial_cluster)
+        .is_ok_and(|list| list.is_some());
+    if is_static {
+        layer.remove_etcd(&Source::Variable(String::from("ETCD_INITIAL_CLUSTER")));
+    }
+    let has_list = is_static || layer.find(OptionId::PeersFile).is_some();
+    if has_list && layer.find(OptionId::Peers).is_none() {
         layer.set(
             OptionId::Peers,
             Source::Default(OptionId::Peers),
@@ -28,6 +45,7 @@ pub fn find_invalid_variables(lookup: impl Fn(&str) -> Option<String>) -> Vec<(S
         );
     }
     layer.remove(OptionId::PeersFile);
+
     // Validation stops at the first error: remove its cause and validate the rest.
     while let Err(error) = validate(&layer) {
         if let ConfigError::Invalid { source, .. } = &error
@@ -47,8 +65,12 @@ pub fn find_invalid_variables(lookup: impl Fn(&str) -> Option<String>) -> Vec<(S
     found
 }
 
-fn validate(layer: &Layer) -> Result<MemberConfig, ConfigError> {
-    Merged::new(ETCD_OPTIONS, [layer.clone()]).validate(Some(HOSTNAME))
+fn validate(layer: &Layer) -> Result<(), ConfigError> {
+    let translation = Translation::new(layer.clone(), Some(HOSTNAME))?;
+    let merged = Merged::new(ETCD_OPTIONS, [translation.layer.clone()]);
+    translation
+        .complete(&mut merged.validate(Some(HOSTNAME))?)
+        .map(drop)
 }
 
 /// The option that causes an error. A default is valid by itself, so if the error is about a default, the cause
@@ -75,10 +97,11 @@ mod tests {
     use super::*;
 
     fn names(variables: &[(&str, &str)]) -> Vec<(String, String)> {
-        find_invalid_variables(|name| {
+        let lookup = |name: &str| {
             let found = variables.iter().find(|(variable, _)| *variable == name)?;
             Some(String::from(found.1))
-        })
+        };
+        find_invalid_variables(lookup, |_| false)
     }
 
     #[test]

@@ -461,7 +461,7 @@ fn lacks_certificate(source: Source, url: &Address, prefix: &str) -> ConfigError
     ConfigError::invalid(source, url.url(), problem)
 }
 
-fn parse_initial_cluster(text: &str) -> Result<InitialCluster<Address>, InvalidValue> {
+pub(crate) fn parse_initial_cluster(text: &str) -> Result<InitialCluster<Address>, InvalidValue> {
     const EXPECTED: &str = "NAME=URL for each member";
     let members = split_members(text).or_else(|item| {
         invalid(

@@ -17,6 +17,7 @@ use crate::config::table::OptionId;
 use crate::config::table::etcd3::{DEFINING, OPTIONS, Outcome};
 use crate::config::values::{self, InvalidValue};
 use addresses::Addresses;
+pub(super) use addresses::parse_initial_cluster;
 
 /// The name of a member of etcd without one.
 const DEFAULT_NAME: &str = "default";

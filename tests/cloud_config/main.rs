@@ -260,7 +260,7 @@ fn reports_name_the_recorded_lines() {
         let missed: Vec<&usize> = missed.collect();
         let ours = REPORTED.iter().any(|(name, _)| *name == case.name);
         let clean =
-            (case.validate.is_empty() || forgotten) && !ours && !case.name.contains("etcd2");
+            (case.validate.is_empty() || forgotten) && !ours && case.name != "etcd2-section";
         // The recorded version did not know what etcd does not start with.
         let no_start = |line: &String| line.contains("error: etcd will not start: ");
         let clean = clean && (lines.is_empty() || !lines.values().all(no_start));

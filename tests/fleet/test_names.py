@@ -3,6 +3,8 @@
 import json
 import shutil
 
+import pytest
+
 from fixture.fleet import Fleet, Host, request
 from fixture.hooks import HookHost
 from fixture.processes import TIMEOUT, wait_for
@@ -114,13 +116,15 @@ def test_a_worker_cannot_act_as_a_member_that_has_its_name(programs, processes):
     assert (len(records["rollouts"]), records["drains"], fleet.list_hosts()) == (1, [], {})
 
 
-def test_a_client_gets_its_files_and_stops_nobody(programs, processes):
+@pytest.mark.parametrize("settings", [{"rollout": {"at-once": 1}}, {"rollout": None, "verify": "true"}], ids=["written", "implied"])
+def test_a_client_gets_its_files_and_stops_nobody(programs, processes, settings):
     fleet, member = start_fleet(programs, processes)
     files, host = fleet.add_client("grafana", "reader"), make_hook(member, "v3")
     client = HookHost(programs, processes, "grafana", f"https://127.0.0.1:{member.port}", "v3")
     client.etcdctl += [f"--{kind}-file={files}/etcd.{kind}" for kind in ("ca", "cert", "key")]
     host.put("one")
-    client.configure(rollout={"at-once": 1}).start().wait_until_settled("one")
+    client.configure(**settings).start().wait_until_settled("one")
+    wait_for(lambda: "takes no turns" in client.hook("status"), "the status says so")
     failure = client.flag("fail-two")
     host.put("two")
     client.wait_for("rolled back", "one")

@@ -17,7 +17,7 @@ use oxetcd_hookfile::schema::site::SiteSettings;
 use oxetcd_rollout::host::deployer::{Deployer, ServiceProbe, Trial};
 
 use super::packages::is_any_missing;
-use super::turnless::Exclusion;
+use super::turnless::{Exclusion, NO_WORKER};
 use crate::hook::install::deploy::survival::read_named_units;
 use crate::hook::install::deploy::{Applier, ApplyError, request_or_postpone};
 use crate::hook::install::site::in_place::stays_down;
@@ -66,6 +66,8 @@ pub(super) struct TurnContext {
     pub(super) only_reloads: bool,
     /// The reason why the last request may show that this host cannot take turns.
     pub(super) exclusion: Option<Exclusion>,
+    /// Whether the cluster's last response has shown that this host is enrolled as a client.
+    is_client: bool,
 }
 
 impl TurnContext {
@@ -94,6 +96,7 @@ impl TurnContext {
             has_only_checked: false,
             only_reloads: false,
             exclusion: None,
+            is_client: false,
         }
     }
 
@@ -252,11 +255,16 @@ impl TurnContext {
                 .update(&applier.plan.name, |status| status.refused_turn = refusal);
         }
 
-        // The cluster gives the hooks of a client no place in its queue.
-        if response.as_ref().is_ok_and(|response| {
-            response.queue_status.is_none() && response.verdict != Verdict::Outdated
-        }) {
-            self.exclusion = Some(Exclusion::NoWorker);
+        // The cluster gives the hooks of a client no place in its queue. Go on asking, because it
+        // still keeps them from values that have failed.
+        if let Ok(response) = &response
+            && response.verdict != Verdict::Outdated
+            && response.queue_status.is_none() != self.is_client
+        {
+            self.is_client = response.queue_status.is_none();
+            let reason = self.is_client.then(|| String::from(NO_WORKER));
+            self.notify
+                .update(&applier.plan.name, |status| status.lacks_turns = reason);
         }
         if response.is_err() {
             client.reload_credentials();

@@ -15,6 +15,10 @@ use crate::hook::render::prepare::Prepared;
 /// The time for which a change waits to learn whether the cluster still refuses the turns.
 const INQUIRY_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The reason that the status gives on a host without a daemon.
+pub(super) const NO_WORKER: &str =
+    "this host is no member and no worker, so no wait includes it either";
+
 /// A response to a rollout step that may rule out turns.
 pub(super) enum Exclusion {
     /// The host is neither a member nor a worker.
@@ -62,9 +66,7 @@ impl Executor {
         let reason = match exclusion {
             // Wait for the end of a later refusal, or it would let this host pass a halt.
             Exclusion::NoWorker | Exclusion::Other(_) if has_taken_part => return,
-            Exclusion::NoWorker => {
-                String::from("this host is no member and no worker, so no wait includes it either")
-            }
+            Exclusion::NoWorker => String::from(NO_WORKER),
             Exclusion::OtherServer if is_at_other_server => {
                 String::from("the server is not oxetcd")
             }

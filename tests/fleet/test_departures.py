@@ -121,7 +121,7 @@ def test_a_replaced_member_is_forgotten_but_for_its_drain(programs, processes):
     first.ctl("host", "drain", "n2", "--reason", "repair")
     kill(second)
     wait_for(start_member(fleet, Host(fleet, "n5")).is_voter, "n5 votes")
-    assert list_members(first) == ["n1", "n4", "n5"]
+    wait_for(lambda: list_members(first) == ["n1", "n4", "n5"], "n2 is removed")
     wait_for(lambda: list_participants(first) == ["n1"], "n2 has left the rollout")
     wait_for(lambda: [one["host"] for one in list_records(first)["drains"]] == ["n2"], "its drain stays")
 

@@ -63,7 +63,7 @@ def test_a_failure_of_the_last_of_200_hooks_is_undone(programs, processes):
     assert (folder / f"{NAMES[-1]}-a.j2").read_text() == "good"
 
 
-def test_a_change_fails_with_the_reason_if_its_hook_is_one_too_many(programs, processes):
+def test_a_hook_that_is_one_too_many_works_without_turns_and_says_so(programs, processes):
     ci = Pipeline(programs, processes)
     host = ci.add_host("w1")
     for number in range(255):
@@ -76,17 +76,9 @@ def test_a_change_fails_with_the_reason_if_its_hook_is_one_too_many(programs, pr
     hook = {"key": key, "templates": [{"dest": str(host.folder / "last.conf"), "inline": "x"}], "rollout": {"at-once": 1}}
     host.hook_file.with_name("last.yaml").write_text(json.dumps(hook))
     ci.wait_for_report(host, key)
-    assert "256 rollouts of one host" in ci.member.ctl("set", key, "new", "--undo-on-failure", status=5)
-    assert "257 hooks take turns" in host.hook("check", "--dir", host.hook_file.parent, status=1)
-
-
-def test_hooks_that_only_imply_their_turns_may_exceed_the_limit(programs, processes):
-    host = Pipeline(programs, processes).add_host("w1")
-    folder = processes.folder / "many.d"
-    folder.mkdir(0o755)
-    for number in range(257):
-        (folder / f"app{number}.yaml").write_text(json.dumps({"key": BALANCER, "once": True, "command": "true", "verify": "true"}))
-    assert "hooks take turns" not in host.hook("check", "--dir", folder)
+    wait_for(lambda: "256 rollouts of one host" in host.hook("status"), "the status gives the reason")
+    assert "succeeded" in ci.member.ctl("set", key, "new", "--undo-on-failure")
+    assert "hooks take turns" not in host.hook("check", "--dir", host.hook_file.parent)
 
 
 def test_an_incomplete_report_confirms_nothing(programs, processes):

@@ -45,7 +45,7 @@ def test_a_host_that_may_not_read_the_keys_fails_the_wait_but_undoes_nothing(ci)
 
 
 def test_a_hook_that_was_failing_before_does_not_make_the_change_a_suspect(ci):
-    balancer = ci.add_host("lb", BALANCER, rollout=None, on_failure=None)
+    balancer = ci.add_host("lb", BALANCER, rollout=None, on_failure="continue")
     ci.put(f"{BALANCER}/value", "bad")
     cause = ci.list_changes()[0]["id"]
     ci.wait_for_report(balancer, "failing")

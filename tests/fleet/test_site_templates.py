@@ -246,11 +246,16 @@ def test_diff_renders_the_files_that_apply_causes(site):
     host = configure(site.host).start()
     host.wait_for("up to date", "old\n")
     template = BOTH + " {{ ls('/config/app') | join(',', 'name') }} {{ host.name }}\n"
-    path = site.save({KEYS[0]: {"app.conf": template, "value": "2", "flat/b": "1"}})
+    public = template.replace(BOTH, "{{ get('/config/app/value') }}")
+    path = site.save({KEYS[0]: {"app.conf": public, "value": "2", "flat/b": "1"}})
     diff, expected = ["diff", path, "--render", "--hooks-dir", host.hook_file.parent], "2 pw app.conf,flat,value n1\n"
-    assert f"    -old\n    +{expected}" in call(host, *diff, status=6)
+    assert "    -old\n    +2 app.conf,flat,value n1\n" in call(host, *diff, status=6)
     hidden = call(host, *diff, "--no-values", status=6)
-    assert f"{host.file} would change" in hidden and " pw " not in hidden
+    assert f"{host.file} would change" in hidden and "app.conf,flat" not in hidden
+
+    site.save({KEYS[0]: {"app.conf": template, "value": "2", "flat/b": "1"}})
+    hidden = call(host, *diff, status=6)
+    assert "a diff could show a secret" in hidden and " pw " not in hidden
     host.ctl("apply", path, "--take-over")
     host.wait_for("up to date", expected)
     site.save({KEYS[0]: {"app.conf": template}})

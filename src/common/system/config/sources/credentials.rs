@@ -10,7 +10,6 @@ use crate::config::origin::Source;
 use crate::config::table::OptionId;
 use crate::config::values::TlsFiles;
 use crate::config::values::tls_policy::Managed;
-use crate::host::systemd::CREDENTIAL_STORE;
 
 /// The credential with a configuration file, which is used in place of the system's.
 pub const CONFIG: &str = "etcd.conf";
@@ -100,11 +99,12 @@ pub(crate) fn read(directory: &Path, is_set: impl Fn(OptionId) -> bool) -> Layer
 }
 
 /// Returns the options that the credentials will set, if those exist for which `has_credential` holds.
+/// The paths are placeholders.
 pub(crate) fn predict(
     has_credential: impl Fn(&str) -> bool,
     is_set: impl Fn(OptionId) -> bool,
 ) -> Layer {
-    let find = |name: &str| has_credential(name).then(|| Path::new(CREDENTIAL_STORE).join(name));
+    let find = |name: &str| has_credential(name).then(|| Path::new("/").join(name));
     find_groups(GROUPS, find, is_set)
 }
 

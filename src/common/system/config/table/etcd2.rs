@@ -26,7 +26,7 @@ enum Replacement {
 
 impl Etcd2Option {
     /// Returns the advice for a message about a setting.
-    pub fn use_instead(&self) -> String {
+    pub(crate) fn use_instead(&self) -> String {
         self.advice(str::to_owned)
     }
 

@@ -29,6 +29,12 @@ const HOUR: u64 = 60 * MINUTE;
 /// The seconds between two heartbeats of all hosts, and between two roll calls.
 const STEP: u64 = 5;
 
+/// A tenth of the default history for watches. Each kept drain adds two events, which would fill the default only after 35 days.
+const HISTORY_LIMITS: HistoryLimits = HistoryLimits {
+    events: 10_000,
+    bytes: 64 << 20,
+};
+
 struct Fleet {
     start: Instant,
     seconds: u64,
@@ -52,7 +58,7 @@ impl Fleet {
             start: Instant::now(),
             seconds: 0,
             is_coarse: false,
-            store: Store::new(HistoryLimits::default()).at_latest_version(),
+            store: Store::new(HISTORY_LIMITS).at_latest_version(),
             table: Table::default(),
             sightings: Sightings::default(),
             roll_call: RollCall::default(),

@@ -4,7 +4,6 @@ import json
 import shutil
 
 import pytest
-
 from fixture.fleet import Fleet, Host, request
 from fixture.hooks import HookHost
 from fixture.processes import TIMEOUT, wait_for

@@ -4,8 +4,9 @@ import json
 import time
 
 import pytest
-from fixture.fleet import request
+from fixture.fleet import Fleet, request
 from fixture.hook_group import HookGroup, to_step
+from fixture.hooks import HookHost
 from fixture.keys_file import PREFIX
 from fixture.processes import kill_tree, wait_for
 from fixture.sites import SiteFleet
@@ -144,3 +145,20 @@ def test_a_service_of_a_site_gets_its_last_good_settings_while_an_edit_has_the_t
     for host in old, new:
         (host.root / "srv/go").touch()
     wait_for(lambda: new.read("/srv/web.conf") == "two\n", "w2 takes its turn")
+
+
+def test_a_service_gets_its_first_files_although_the_command_fails_until_it_runs(programs, processes):
+    member = Fleet(programs, processes, 1).members[0].start().wait_until_served()
+    host = HookHost(programs, processes, "n1", f"unix://{member.socket}")
+    host.put("one")
+    host.configure(command="echo >>runs; test -e running", on_failure=None).start()
+
+    # The first attempt and its rollback are two runs.
+    runs = host.folder / "runs"
+    wait_for(lambda: runs.exists() and len(runs.read_text()) >= 4, "the hook has tried again twice")
+    for _ in range(20):
+        assert host.read() == "one"
+        time.sleep(0.1)
+
+    (host.folder / "running").touch()
+    host.wait_for("up to date", "one")

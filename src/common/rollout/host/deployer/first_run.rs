@@ -15,6 +15,8 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
 pub(super) struct FirstRun {
+    /// Whether the command has failed without the new files too, so that they are not the cause.
+    pub(super) is_removal_futile: bool,
     /// The health of the service before the hook's first successful run, once a probe has found
     /// that it may be running.
     health: Option<EarlierHealth>,

@@ -411,7 +411,8 @@ impl Deployer {
         let owes_command = self.repair.owes_command || self.find_owed_restart().is_some();
         let is_guarded_first_run =
             self.settings.guards_first_run && self.machine.has_never_passed();
-        let may_remove = is_guarded_first_run || self.first_run.is_service_live();
+        let may_remove = is_guarded_first_run && !self.first_run.is_removal_futile
+            || self.first_run.is_service_live();
 
         // Report no newer index as applied while its expiring keys are not in force.
         let mut view = view.clone();

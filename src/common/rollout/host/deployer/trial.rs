@@ -348,8 +348,17 @@ impl Deployer {
             }
             TrialKind::Rollback => {
                 self.order.has_failed_rollback = self.machine.is_interrupted() && result.is_err();
+
+                // A command such as `nginx -s reload` fails until its service runs, which needs the files.
+                // So the next attempt keeps them. With units or turns, the hook can judge the service itself.
+                let is_plain = !self.settings.names_units && !self.settings.has_rollout();
+                let is_removal_futile = result.is_err() && is_plain && self.removes_files();
                 self.machine
                     .rolled_back(result.map_err(|fault| fault.reason), now);
+                if is_removal_futile {
+                    self.first_run.is_removal_futile = true;
+                    self.update_target();
+                }
                 self.repair.is_unchecked = true;
                 self.judge_cutoff(trial);
             }

@@ -81,6 +81,15 @@ def test_a_hook_that_is_one_too_many_works_without_turns_and_says_so(programs, p
     assert "hooks take turns" not in host.hook("check", "--dir", host.hook_file.parent)
 
 
+def test_hooks_that_only_imply_their_turns_may_exceed_the_limit(programs, processes):
+    host = Pipeline(programs, processes).add_host("w1")
+    folder = processes.folder / "many.d"
+    folder.mkdir(0o755)
+    for number in range(257):
+        (folder / f"app{number}.yaml").write_text(json.dumps({"key": BALANCER, "once": True, "command": "true", "verify": "true"}))
+    assert "hooks take turns" not in host.hook("check", "--dir", folder)
+
+
 def test_an_incomplete_report_confirms_nothing(programs, processes):
     site = Site(programs, processes, "v2", 2)
     without_inputs = {

@@ -101,11 +101,8 @@ pub(super) fn note_loss(state: &mut FleetState, evidence: &Evidence<'_>, host: &
 fn may_be_cause(rollout: &Rollout, holder: &Participant) -> bool {
     let view = &holder.attempt.view;
     let changes_only_keys = !holder.is_edit(view) && holder.owed_restart().is_none();
-    let is_proven = rollout.is_known_good(view)
-        || !view.has_replacement()
-            && rollout
-                .find_proven()
-                .is_some_and(|good| good.has_values_of(view));
+    let is_proven =
+        rollout.is_known_good(view) || !view.has_replacement() && rollout.is_proven(view);
     let has_passed = rollout.has_tried(holder, view) || changes_only_keys && is_proven;
 
     let earlier = rollout.lost_turn.as_ref();

@@ -29,7 +29,7 @@ pub(super) fn resume(state: &mut FleetState, group: &Group, seen: u64) -> Result
         rollout.set_backoff(None);
         rollout.end_halt();
     }
-    rollout.update_participants(|participant| {
+    rollout.participants.update_all(|participant| {
         if participant.revision <= seen {
             participant.allow_retry();
         }

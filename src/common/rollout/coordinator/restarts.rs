@@ -35,7 +35,7 @@ pub(super) fn begin(state: &mut FleetState, request: &RestartRequest) -> Result<
     };
     rollout.restarts.insert(0, restart);
     rollout.restarts.truncate(RESTARTS_MAX);
-    rollout.update_participants(|participant| {
+    rollout.participants.update_all(|participant| {
         participant.allow_retry();
         participant.restart = Some(HostRestart {
             id: id.clone(),

@@ -235,21 +235,18 @@ fn register(state: &mut FleetState, step: &HostRequest<'_>, facts: &HookFacts, v
     };
     rollout.note_version(step.host, &hook, view);
 
-    let participant = rollout
-        .participants
-        .entry(step.host.to_owned())
-        .or_insert_with(|| {
-            let mut participant = Participant::default();
-            participant.attempt.view = view.clone();
+    let participant = rollout.participants.get_or_insert_with(step.host, || {
+        let mut participant = Participant::default();
+        participant.attempt.view = view.clone();
 
-            // If a host has no record in the rollout but is already applying a change, assume that
-            // it holds a turn. Its record must have been erased by `host forget` or by a restore
-            // from backup.
-            if is_changing && !is_drained {
-                participant.begin(view, Some(Turn::assumed(revision)));
-            }
-            participant
-        });
+        // If a host has no record in the rollout but is already applying a change, assume that
+        // it holds a turn. Its record must have been erased by `host forget` or by a restore
+        // from backup.
+        if is_changing && !is_drained {
+            participant.begin(view, Some(Turn::assumed(revision)));
+        }
+        participant
+    });
 
     participant.hook = hook;
     // Record the number of the latest probe that the hook has acknowledged. A probe asks hosts to
@@ -583,10 +580,11 @@ fn record_pass(state: &mut FleetState, step: &HostRequest<'_>, view: &View, fact
     let rollout = state.rollouts.entry(group.clone()).or_default();
     // A first install of the last good values says nothing about the change that is rolling out, or
     // that has been proven meanwhile.
-    let is_proven = rollout
+    let is_outdated = rollout
         .find_proven()
-        .is_some_and(|good| good.has_values_of(view) || view.index < good.index);
-    let has_joined = is_proven && turn.is_none() && before.installed.passed.is_none();
+        .is_some_and(|good| view.index < good.index);
+    let is_first_install = turn.is_none() && before.installed.passed.is_none();
+    let has_joined = is_first_install && (rollout.is_proven(view) || is_outdated);
     rollout.participants.insert(host.to_owned(), participant);
     rollout.reconsider_halt(host, &before, view);
 

@@ -27,7 +27,7 @@ const EVALUATION_PAUSE_PER_HOST: Duration = Duration::from_micros(750);
 
 /// The lowest ratio of that pause to the duration of the recomputation. The hooks of one host take
 /// their turns one after another, so a fixed share for each of them would delay every turn.
-const EVALUATION_PAUSE_FACTOR: u32 = 10;
+const EVALUATION_PAUSE_FACTOR: u32 = 30;
 
 /// The interval at which the rollout queue is re-evaluated even if no rollout record has changed.
 /// Polling is needed because a service announcement can unblock a host without changing any record.

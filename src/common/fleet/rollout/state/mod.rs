@@ -13,6 +13,7 @@ mod host;
 mod installed;
 mod own;
 mod participant;
+mod participants;
 mod rollout;
 mod table;
 
@@ -36,6 +37,7 @@ pub use self::participant::{
     Availability, Failure, HookSettings, LatestAttempt, Participant, ParticipantState, Priority,
     SetAside, Setback, Turn, TurnRequest,
 };
+pub use self::participants::Participants;
 pub use self::rollout::{Pause, PausedUndo, RecoveryFailure, Rollout, RolloutState};
 pub use self::table::{RecordName, RecordTable, RecordUpdate};
 use super::{Cause, Group, Restart};

@@ -9,13 +9,13 @@
 //!                 Halted <----------+
 //! ```
 
-use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::backoff::Backoff;
 use super::halt::Halt;
 use super::installed::{Files, Watch};
 use super::participant::Participant;
+use super::participants::Participants;
 use crate::rollout::{Restart, TurnStage, View};
 
 /// The maximum number of entries in each of a rollout's lists `known_good` and `proven_files`.
@@ -61,7 +61,7 @@ pub struct Rollout {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lost_turn: Option<View>,
     #[serde(skip)]
-    pub participants: OrdMap<String, Participant>,
+    pub participants: Participants,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -184,6 +184,12 @@ impl Rollout {
             .max_by_key(|view| view.index)
     }
 
+    /// Returns whether the values of `view` are those that last succeeded on all hosts.
+    pub fn is_proven(&self, view: &View) -> bool {
+        self.find_proven()
+            .is_some_and(|good| good.has_values_of(view))
+    }
+
     pub fn is_known_good(&self, view: &View) -> bool {
         !view.has_replacement() && self.known_good.iter().any(|good| good.has_values_of(view))
     }
@@ -297,7 +303,7 @@ impl Rollout {
     pub fn finish(&mut self) {
         self.state = RolloutState::Idle;
         self.lost_turn = None;
-        self.update_participants(|participant| {
+        self.participants.update_all(|participant| {
             if matches!(participant.installed.watch, Some(Watch::Observing { .. })) {
                 participant.installed.watch = None;
             }
@@ -321,7 +327,8 @@ impl Rollout {
         }
 
         self.narrow();
-        self.update_participants(|participant| participant.await_confirmation(revision));
+        self.participants
+            .update_all(|participant| participant.await_confirmation(revision));
     }
 
     pub fn remember_good_values(&mut self, view: &View) {
@@ -334,13 +341,6 @@ impl Rollout {
         if !self.proven_files.contains(&files) {
             self.proven_files.insert(0, files);
             self.proven_files.truncate(REMEMBERED_MAX);
-        }
-    }
-
-    pub fn update_participants(&mut self, mut update: impl FnMut(&mut Participant)) {
-        for (host, mut participant) in self.participants.clone() {
-            update(&mut participant);
-            self.participants.insert(host, participant);
         }
     }
 
@@ -361,13 +361,10 @@ impl Rollout {
             has_undone_change && wanted.index > undo.since
         });
 
-        let wants_last_good = self
-            .find_proven()
-            .is_some_and(|good| good.has_values_of(wanted));
         let lacks_wanted = participant.is_broken()
             || participant.installed.files == Files::Unknown
             || !participant.has_passed_with(wanted);
-        let goes_back = wants_last_good && lacks_wanted && !participant.has_edited_file();
+        let goes_back = self.is_proven(wanted) && lacks_wanted && !participant.has_edited_file();
 
         !continues_turn && !wants_undo && !goes_back && !participant.is_overridden(wanted)
     }

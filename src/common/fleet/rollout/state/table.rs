@@ -136,9 +136,9 @@ impl RecordTable {
 
             let [before, after] =
                 [before, after].map(|rollout| &rollout.unwrap_or(&absent).participants);
-            for (host, before, after) in list_differences(before, after) {
+            for host in before.list_changed(after) {
                 let name = RecordName::Participant(group.clone(), host.clone());
-                documents.extend(self.rewrite(&name, before, after));
+                documents.extend(self.rewrite(&name, before.get(host), after.get(host)));
             }
         }
 

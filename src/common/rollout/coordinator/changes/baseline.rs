@@ -31,11 +31,13 @@ pub(super) fn advance(state: &mut FleetState, reports: &HookReports, focus: Focu
         let has_new_file =
             |participant: &Participant| participant.succeeded_file != participant.installed.file;
         if rollout.state == RolloutState::Idle && rollout.participants.values().any(has_new_file) {
-            state.rollouts[group].update_participants(|participant| {
-                participant
-                    .succeeded_file
-                    .clone_from(&participant.installed.file);
-            });
+            state.rollouts[group]
+                .participants
+                .update_all(|participant| {
+                    participant
+                        .succeeded_file
+                        .clone_from(&participant.installed.file);
+                });
         }
     }
 }

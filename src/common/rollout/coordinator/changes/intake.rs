@@ -1,6 +1,8 @@
 //! Reads new key changes from the change history, and creates `ChangeRecord`s for them. Each record
 //! tracks whether the hosts apply one change successfully.
 
+use std::borrow::Cow;
+
 use std::collections::BTreeMap;
 
 use oxetcd_fleet::rollout::history::{ChangeHistory, KeyChange};
@@ -140,11 +142,13 @@ fn cover_hooks(
     fleet.cover_arrivals(&mut record, change);
     fleet.cover_unreported(&mut record, change);
     record.lacks_reports = fleet.reports.is_incomplete;
+
+    let mut record = Cow::Owned(record);
     trials::observe(&mut record, fleet, Focus::All);
     fleet.note_first(&mut record);
 
     let is_watched = record.lacks_reports || !record.covered.is_empty();
-    is_watched.then_some(record)
+    is_watched.then_some(record.into_owned())
 }
 
 /// Marks the `earlier` change as replaced if `later` modifies any of the same keys.
@@ -180,5 +184,7 @@ fn note_replacement(
     });
 
     // Record the running turns now, because the next request may end one for the newer values.
-    trials::observe(record, fleet, Focus::All);
+    let mut updated = Cow::Borrowed(&*record);
+    trials::observe(&mut updated, fleet, Focus::All);
+    *record = updated.into_owned();
 }

@@ -43,6 +43,8 @@ mod unreported;
 mod verdict;
 mod victims;
 
+use std::borrow::Cow;
+
 use oxetcd_fleet::rollout::state::FleetState;
 use oxetcd_fleet::rollout::{Change, FleetRequest, Group, RolloutStep};
 
@@ -106,7 +108,8 @@ pub(super) fn observe(
     let mut has_ended_change = false;
 
     for (&id, old) in before.list_changes_in_progress() {
-        let mut change = old.clone();
+        // A record lists all hooks of its change, and most steps leave it as it is.
+        let mut change = Cow::Borrowed(old);
         fleet.cover_loaded_hooks(&mut change);
         trials::observe(&mut change, fleet, focus);
         fleet.note_first(&mut change);
@@ -123,19 +126,22 @@ pub(super) fn observe(
             };
             if let Some(verdict) = judge.decide(timers, focus) {
                 has_ended_change = true;
+                let change = change.to_mut();
                 change.outcome = verdict.outcome;
                 change.ended_at = Some(before.next_revision());
                 change.exceptions = verdict.exceptions;
                 change.awaiting_first.clear();
                 change.exposed.clear();
-                fleet.note_effects(&mut change);
+                fleet.note_effects(change);
             }
             if change.outcome.is_undone_automatically() {
                 undo = Some(id);
             }
         }
 
-        if change != *old {
+        if let Cow::Owned(change) = change
+            && change != *old
+        {
             state.changes.insert(id, change);
         }
     }

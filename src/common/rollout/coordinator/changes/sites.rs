@@ -4,6 +4,7 @@
 //! assignments decide which hosts a change waits for. As in `sources`, a *load* stands for one
 //! host's reading of one definition.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use oxetcd_base::access::site_layout as layout;
@@ -113,7 +114,7 @@ impl FleetHooks<'_> {
     }
 
     /// Records the rollouts in which the host that was chosen to go first has yet to try the change.
-    pub(super) fn note_first(self, record: &mut ChangeRecord) {
+    pub(super) fn note_first(self, record: &mut Cow<'_, ChangeRecord>) {
         let Some(first) = &record.first else {
             return;
         };
@@ -144,7 +145,7 @@ impl FleetHooks<'_> {
                 awaiting.insert(rollout);
             }
         }
-        record.awaiting_first = awaiting;
+        record.to_mut().awaiting_first = awaiting;
     }
 
     /// Records which hosts the change has altered, because later reports no longer show that.

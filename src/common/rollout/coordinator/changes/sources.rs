@@ -5,6 +5,7 @@
 //! 1. It loads the definition. This step is tracked as if it were a hook named [`SOURCE_NAME`].
 //! 2. It runs the hook. This step is tracked once the host reports that it has loaded the hook.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use oxetcd_base::api::Api;
@@ -82,7 +83,7 @@ impl<'a> FleetHooks<'a> {
     /// Adds a requirement to `record`: if the change edits the definition of a state hook, that
     /// hook must succeed too. A hook is added only after its host has loaded it from the edited
     /// key.
-    pub(super) fn cover_loaded_hooks(self, record: &mut ChangeRecord) {
+    pub(super) fn cover_loaded_hooks(self, record: &mut Cow<'_, ChangeRecord>) {
         let mut loads = BTreeSet::<(&str, Api, &str)>::new();
         for covered in &record.covered {
             let load = &covered.group;
@@ -110,7 +111,7 @@ impl<'a> FleetHooks<'a> {
 
         for (group, host) in loaded {
             if !self.find(group, host).is_in_previous_rollout() {
-                record.cover(group, host);
+                record.to_mut().cover(group, host);
             }
         }
     }

@@ -3,6 +3,9 @@
 //! - which hooks were already failing before the change;
 //! - whether a hook tried the change's values before a later change overwrote them.
 
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
 use oxetcd_fleet::rollout::Phase;
 use oxetcd_fleet::rollout::state::{
     ChangeRecord, CoveredHooks, Participant, ParticipantState, TrialState, Watch,
@@ -14,29 +17,42 @@ use crate::coordinator::rules::Rule;
 
 /// Records in `change` whether the affected hooks have tried the new values, and which hooks were
 /// already failing before the change.
-pub(super) fn observe(change: &mut ChangeRecord, fleet: FleetHooks<'_>, focus: Focus<'_>) {
-    let mut all_covered = std::mem::take(&mut change.covered);
+pub(super) fn observe(change: &mut Cow<'_, ChangeRecord>, fleet: FleetHooks<'_>, focus: Focus<'_>) {
+    for position in 0..change.covered.len() {
+        let before = &change.covered[position];
+        if !focus.includes(&before.group) {
+            continue;
+        }
 
-    for covered in all_covered
-        .iter_mut()
-        .filter(|covered| focus.includes(&covered.group))
-    {
-        covered.trial = advance_trial(change, covered, fleet);
-
-        for host in &covered.hosts {
-            let hook = fleet.find(&covered.group, host);
-            let noted = covered.earlier_failures.get(host).copied();
-
-            if let Some(index) = find_earlier_failure(&hook, change.since) {
-                covered
-                    .earlier_failures
-                    .insert(host.clone(), index.max(noted.unwrap_or(0)));
-            } else if noted.is_some_and(|index| has_recovered(&hook, index)) {
-                covered.earlier_failures.remove(host);
-            }
+        let trial = advance_trial(change, before, fleet);
+        let earlier_failures = list_earlier_failures(change, before, fleet);
+        if trial != before.trial || earlier_failures != before.earlier_failures {
+            let covered = &mut change.to_mut().covered[position];
+            covered.trial = trial;
+            covered.earlier_failures = earlier_failures;
         }
     }
-    change.covered = all_covered;
+}
+
+/// Returns the present value of [`CoveredHooks::earlier_failures`].
+fn list_earlier_failures(
+    change: &ChangeRecord,
+    covered: &CoveredHooks,
+    fleet: FleetHooks<'_>,
+) -> BTreeMap<String, u64> {
+    let mut failures = covered.earlier_failures.clone();
+
+    for host in &covered.hosts {
+        let hook = fleet.find(&covered.group, host);
+        let noted = failures.get(host).copied();
+
+        if let Some(index) = find_earlier_failure(&hook, change.since) {
+            failures.insert(host.clone(), index.max(noted.unwrap_or(0)));
+        } else if noted.is_some_and(|index| has_recovered(&hook, index)) {
+            failures.remove(host);
+        }
+    }
+    failures
 }
 
 /// Looks for a failure that predates a change. `since` is the store index just before that change.

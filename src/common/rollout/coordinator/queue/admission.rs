@@ -73,7 +73,7 @@ pub(in crate::coordinator) fn admit(
 ) -> Answer {
     let before = state.clone();
     let list_announced = |directory: &str| evidence.list_keys(directory);
-    let queue = Queue::new(&before, &list_announced);
+    let queue = Queue::until_granted(&before, &list_announced, Some(id));
 
     let fleet = FleetHooks::new(&before, evidence.observed.hook_reports);
     let is_expected = |host| {

@@ -91,22 +91,38 @@ struct Plan<'a, 'q> {
 
 impl<'a> Queue<'a> {
     pub fn new(state: &'a FleetState, list_announced: ListAnnounced<'a>) -> Self {
+        Self::until_granted(state, list_announced, None)
+    }
+
+    /// Returns the queue. If `requester` may begin, the requests behind it may lack their verdicts.
+    fn until_granted(
+        state: &'a FleetState,
+        list_announced: ListAnnounced<'a>,
+        requester: Option<WaiterId<'_>>,
+    ) -> Self {
         let mut queue = Self::without_waiters(state, list_announced);
         queue.waiters = list_waiters(state);
 
-        // Schedule the other hosts first, because a primary waits only for those that can get a turn.
         let primaries = queue.list_waiting_primaries();
-        queue.verdicts = queue.schedule_all(|waiter| !primaries.contains(&waiter.id()));
-        if !primaries.is_empty() {
-            let held = queue.hold_primaries(&primaries);
-            queue.verdicts = queue.schedule_all(|waiter| !held.contains_key(&waiter.id()));
-            queue.verdicts.extend(held);
+        if primaries.is_empty() {
+            queue.verdicts = queue.schedule_all(|_| true, requester);
+            return queue;
         }
+
+        // Schedule the other hosts first, because a primary waits only for those that can get a turn.
+        queue.verdicts = queue.schedule_all(|waiter| !primaries.contains(&waiter.id()), None);
+        let held = queue.hold_primaries(&primaries);
+        queue.verdicts = queue.schedule_all(|waiter| !held.contains_key(&waiter.id()), requester);
+        queue.verdicts.extend(held);
         queue
     }
 
-    /// Returns the verdicts on the selected requests, as if there were no others.
-    fn schedule_all(&self, is_selected: impl Fn(&Waiter<'a>) -> bool) -> Verdicts<'a> {
+    /// Returns the verdicts on the selected requests, as if there were no others. Stops once `requester` may begin.
+    fn schedule_all(
+        &self,
+        is_selected: impl Fn(&Waiter<'a>) -> bool,
+        requester: Option<WaiterId<'_>>,
+    ) -> Verdicts<'a> {
         let mut plan = Plan {
             disruptions: self.disruptions.clone(),
             ready: Vec::new(),
@@ -115,8 +131,12 @@ impl<'a> Queue<'a> {
 
         let mut verdicts = Verdicts::new();
         for waiter in self.waiters.iter().filter(|waiter| is_selected(waiter)) {
-            let blocker = self.schedule(waiter, &mut plan);
-            verdicts.insert(waiter.id(), primary::await_results(waiter, blocker));
+            let blocker = primary::await_results(waiter, self.schedule(waiter, &mut plan));
+            let is_granted = blocker.is_none() && requester == Some(waiter.id());
+            verdicts.insert(waiter.id(), blocker);
+            if is_granted {
+                break;
+            }
         }
         verdicts
     }

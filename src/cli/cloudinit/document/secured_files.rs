@@ -8,9 +8,10 @@ use oxetcd_base::secrecy::has_private_key;
 use oxetcd_base::util::nearest::nearest;
 use oxetcd_base::yaml::node::{Entry, Located, Node, Value};
 use oxetcd_base::yaml::report::{Report, quoted};
+use oxetcd_system::config::UNIT_DATA_DIR;
+use oxetcd_system::config::layout::{INNER_FOLDER, OWN_FOLDER, STAGED_FOLDER};
 use oxetcd_system::config::sources::file::SYSTEM_PATH;
 use oxetcd_system::config::sources::{credentials, protection};
-use oxetcd_system::config::{OWN_FOLDER, UNIT_DATA_DIR};
 
 use super::Document;
 use crate::paths::{CREDENTIAL_STORE, DOCUMENT, OTHER_CREDENTIAL_STORES, clean};
@@ -55,8 +56,9 @@ pub(crate) fn check_written(
 ) {
     let exists = |path: &str| read_file(path).is_some();
     let data = document.etcd.get("ETCD_DATA_DIR").unwrap_or(UNIT_DATA_DIR);
-    let has_data =
-        exists(&format!("{data}/member")) || exists(&format!("{data}/{OWN_FOLDER}/member"));
+    let mut folders = [INNER_FOLDER, OWN_FOLDER, STAGED_FOLDER].into_iter();
+    let has_data = exists(&format!("{data}/member"))
+        || folders.any(|folder| exists(&format!("{data}/{folder}/member")));
 
     // Look for missing credential files only on a booted host. During validation or an image build,
     // cloud-init has not written them yet.

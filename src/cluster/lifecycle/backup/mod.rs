@@ -18,7 +18,8 @@ use oxetcd_client::Node;
 use oxetcd_replication::wal::{InvalidSnapshot, SNAPSHOT_VERSION, SnapshotMeta};
 use oxetcd_store::image::{ImageError, Outline};
 use oxetcd_store::{Listing, Path as Key, Store};
-use oxetcd_system::config::{Defaults, OWN_FOLDER};
+use oxetcd_system::config::Defaults;
+use oxetcd_system::config::layout::OWN_FOLDER;
 use oxetcd_system::host::Failure;
 
 use crate::bootstrap::{self, RestoreInputs};

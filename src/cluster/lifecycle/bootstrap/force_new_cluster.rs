@@ -13,7 +13,7 @@ use oxetcd_replication::wal::{
     read_intact_log, write_snapshot,
 };
 use oxetcd_store::{Command, HistoryLimits, Stamped, Store, codec, image};
-use oxetcd_system::config::OWN_FOLDER;
+use oxetcd_system::config::layout::OWN_FOLDER;
 use oxetcd_system::host::Failure;
 
 use super::found::draw_cluster;

@@ -9,6 +9,7 @@
 //! - `peer_url`: the peer URL of a member that restarts with etcd 3's options.
 //! - `takeover`: the first start on the data of etcd 3.
 //! - `joint_restore`: the first start after a restore on each host.
+//! - `member_folder`: the layout of a data directory with etcd 3's options.
 //! - `staged_restore`: a restore that arrives as the folder `member`.
 //! - `name`: the name of a member with data.
 //! - `defragment`: a new snapshot in the directory of a stopped member.
@@ -30,6 +31,7 @@ mod inspection;
 mod join;
 mod joint_restore;
 pub mod local;
+mod member_folder;
 mod moved_directory;
 mod name;
 mod old_cluster;
@@ -81,8 +83,9 @@ pub use join::{SeatRequest, request_seat};
 pub use joint_restore::{JointRestore, RestoreInputs};
 use local::to_history_limits;
 pub use local::{Contacts, PreparedMember, PreparedStandby, Started};
+pub use member_folder::{arrange_directory, retire_etcd_files};
 pub use moved_directory::DirectoryRecord;
-pub use staged_restore::{install_restore, stage_restore, to_installed};
+pub use staged_restore::{stage_restore, to_installed};
 pub use survey::{can_authenticate, listen_time};
 pub use takeover::{Forecast, Takeover};
 

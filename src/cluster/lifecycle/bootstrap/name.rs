@@ -7,7 +7,8 @@ use oxetcd_fleet::rollout::Cause;
 use oxetcd_fleet::rollout::semaphore::{DIRECTORY, Note};
 use oxetcd_replication::wal::{DataDir, Founding};
 use oxetcd_store::Store;
-use oxetcd_system::config::{MemberConfig, OWN_FOLDER, is_same_place};
+use oxetcd_system::config::layout::OWN_FOLDER;
+use oxetcd_system::config::{MemberConfig, is_same_place};
 use oxetcd_system::host::Failure;
 
 use super::local::RecoveredState;

@@ -10,7 +10,7 @@ use tracing::{error, info, warn};
 
 use oxetcd_base::util::tick::wait_for_tick;
 use oxetcd_lifecycle::bootstrap::{
-    DirectoryRecord, check_force, install_restore, rearm_force, to_installed,
+    DirectoryRecord, arrange_directory, check_force, rearm_force, to_installed,
 };
 use oxetcd_replication::consensus::{AppliedState, Role};
 use oxetcd_store::Store;
@@ -70,8 +70,7 @@ pub(crate) fn run_until_signal(
         record.check(&config)?;
     }
 
-    let etcd_data_dir = config.etcd_files.as_ref().map(|files| &files.data_dir);
-    match switch_to_owner(etcd_data_dir.unwrap_or(&config.data_dir)) {
+    match switch_to_owner(config.find_owned_folder()) {
         Ok(None) => {}
         Ok(Some(user)) => {
             let directory = config.data_dir.display();
@@ -83,7 +82,7 @@ pub(crate) fn run_until_signal(
         ),
     }
 
-    install_restore(&mut config)?;
+    arrange_directory(&mut config)?;
     if !has_force_option {
         rearm_force(&config.data_dir)?;
     }

@@ -51,6 +51,7 @@ use oxetcd_fleet::report::own::Reporter;
 use oxetcd_lifecycle::bootstrap::local::to_history_limits;
 use oxetcd_lifecycle::bootstrap::{
     self, Contacts, JointRestore, PreparedMember, PreparedStandby, Started, Takeover,
+    retire_etcd_files,
 };
 use oxetcd_replication::consensus;
 use oxetcd_replication::transport::timeouts;
@@ -141,8 +142,8 @@ impl Server {
         let thread = RuntimeThread::start("peers").map_err(not_started)?;
         let lanes = Some(Arc::new(ClientThreads::start().map_err(not_started)?));
         let (client, mut peer) = reserve_ports(&config, sockets, &tls, &thread, lanes).await?;
-        let socket = config.unix_socket.as_ref().map(unix_socket::open);
-        let mut client = client.with_socket(socket.transpose()?);
+        let socket = unix_socket::open_configured(config.unix_socket.as_ref())?;
+        let mut client = client.with_socket(socket);
 
         let reporter = reporting::open(&config, &tls, report::Role::Member);
         client.options.reporter = Some(reporter.clone());
@@ -414,6 +415,7 @@ impl Server {
                 warn!("{advice}");
             }
         }
+        retire_etcd_files(&self.config);
 
         self.role = match std::mem::replace(&mut self.role, Role::None) {
             Role::Member(member) => {
@@ -556,11 +558,9 @@ impl Server {
 }
 
 fn describe_removal(config: &MemberConfig) -> String {
-    let own = &config.data_dir;
-    let etcd = config.etcd_files.as_ref();
     format!(
         "this member was removed from its cluster. To use the host again, empty {}, run etcdctl member add on a member's \
          host, and start with the options that it prints",
-        etcd.map_or(own, |files| &files.data_dir).display()
+        config.data_root.display()
     )
 }

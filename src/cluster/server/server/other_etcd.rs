@@ -6,7 +6,7 @@
 use std::path::Path;
 
 use oxetcd_replication::wal::find_replaced;
-use oxetcd_system::config::OWN_FOLDER;
+use oxetcd_system::config::layout::{INNER_FOLDER, OWN_FOLDER};
 use oxetcd_system::host::Failure;
 use oxetcd_system::host::systemd::sandbox::DATA_DIRECTORY;
 
@@ -28,7 +28,10 @@ pub(super) fn check(directory: &Path) -> Result<(), Failure> {
     let newer = std::env::var(NEWER).ok();
     let is_newer = newer.is_some();
     let default = Path::new(DATA_DIRECTORY);
-    let is_default = directory == default || is_newer && directory == default.join(OWN_FOLDER);
+    let is_nested = [INNER_FOLDER, OWN_FOLDER]
+        .iter()
+        .any(|name| directory == default.join(name));
+    let is_default = directory == default || is_newer && is_nested;
 
     let list = std::env::var_os(LIST);
     let found =

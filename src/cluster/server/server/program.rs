@@ -16,6 +16,9 @@ pub fn main() -> ExitCode {
     if let Some(code) = systemd::mount_data_if_requested(list_data_paths) {
         return code;
     }
+    if let Some(code) = systemd::check_api_if_requested() {
+        return code;
+    }
     if dry_run::is_requested() {
         return dry_run::run();
     }
@@ -34,7 +37,11 @@ pub fn main() -> ExitCode {
             exit::print(&help::summarize_etcd())
         }
         Ok(Action::Help) => exit::print(&help::help()),
-        Ok(Action::Version) => exit::print(&format!("{}\n", help::version("etcd"))),
+        Ok(Action::Version) => exit::print(&format!(
+            "{}\netcd Version: {}\n",
+            help::version("etcd"),
+            oxetcd_base::proto::VERSION
+        )),
         Ok(Action::PrintConfig { text, notes }) => {
             print_notes(&notes);
             exit::print(&text)

@@ -7,6 +7,7 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 
 use nix::unistd::{Group, chown};
+use tracing::warn;
 
 use oxetcd_system::config::UnixSocket;
 use oxetcd_system::host::Failure;
@@ -40,13 +41,33 @@ impl From<SocketError> for Failure {
     }
 }
 
+/// Opens the socket, if there is to be one. A unit's sandbox may hide the default socket, which only causes a warning.
+///
+/// # Errors
+///
+/// The errors of [`open`].
+pub(super) fn open_configured(
+    options: Option<&UnixSocket>,
+) -> Result<Option<UnixListener>, SocketError> {
+    let Some(options) = options else {
+        return Ok(None);
+    };
+    match open(options) {
+        Err(error) if options.is_default => {
+            warn!("hooks and backups of this host need the unix socket: {error}");
+            Ok(None)
+        }
+        opened => opened.map(Some),
+    }
+}
+
 /// Opens the socket with the configured mode and group, replacing a stale socket file if there is
 /// one.
 ///
 /// # Errors
 ///
 /// [`SocketError`]: the path is in use, the group cannot be set, or a system call fails.
-pub(super) fn open(options: &UnixSocket) -> Result<UnixListener, SocketError> {
+fn open(options: &UnixSocket) -> Result<UnixListener, SocketError> {
     let path = &options.path;
     let system = |error| SocketError::System(path.clone(), error);
     remove_abandoned(path)?;
@@ -100,6 +121,7 @@ mod tests {
             path: directory.path().join(name),
             mode: 0o640,
             group: None,
+            is_default: false,
         };
         let first = open(&options("socket")).expect("opened");
         let mode = fs::metadata(directory.path().join("socket")).expect("it exists");

@@ -105,9 +105,13 @@ fn to_action(
 ) -> Result<Action, ConfigError> {
     let own_address = own_address::derive(&Merged::new(&[], layers.clone()), default_name);
     let mut merged = Merged::new(ETCD_OPTIONS, layers.into_iter().chain([own_address]));
+    let has_default_socket = merged.add_default_socket(variables);
     let mut notes = merged.notes();
     let mut config = merged.validate(default_name)?;
     notes.extend(complete(&mut config)?);
+    if let Some(socket) = &mut config.unix_socket {
+        socket.is_default = has_default_socket;
+    }
     merged.check_managed(&config)?;
     let v3_default = v3::read_default(variables, &config);
     config.is_v3_default = v3_default.is_some();

@@ -4,23 +4,16 @@ use std::fs::{self, DirEntry};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use super::layout::{
+    ETCD_FOLDER, INNER_FOLDER, LINK_TO_OUTER, OWN_FOLDER, REPLACED_PREFIX, STAGED_FOLDER,
+    is_guarded, is_link_to,
+};
+
 /// The data directory that `etcd.service` sets.
 pub const UNIT_DATA_DIR: &str = "/var/lib/etcd";
 
 /// The directory of Debian's etcd within [`UNIT_DATA_DIR`].
 const DEBIAN_FOLDER: &str = "default";
-
-/// The directory of etcd's files within its data directory. A file of ours has the same name.
-const ETCD_FOLDER: &str = "member";
-
-/// The directory of our files within a data directory of etcd.
-pub const OWN_FOLDER: &str = "oxetcd";
-
-/// The directory of a restore that takes the place of [`OWN_FOLDER`] at the next start.
-pub const STAGED_FOLDER: &str = "member/oxetcd-restore";
-
-/// The beginning of the name of an [`OWN_FOLDER`] that a restore has replaced.
-pub const REPLACED_PREFIX: &str = "oxetcd.before-";
 
 /// The file by which a directory of ours permits the variables of etcd 3.
 pub(crate) const ETCD3_MARKER: &str = "etcd3-options";
@@ -28,7 +21,7 @@ pub(crate) const ETCD3_MARKER: &str = "etcd3-options";
 /// The file of a directory that was restored without [`ETCD3_MARKER`], until its first start.
 pub(crate) const RESTORED_MARKER: &str = "restored";
 
-/// The files of etcd, which are only read.
+/// The files of etcd, which are only read until the switch has succeeded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EtcdFiles {
     /// The directory that has `member/snap`.
@@ -42,10 +35,16 @@ pub struct EtcdFiles {
 pub struct DataLocation {
     /// The directory of our files, which may not exist yet.
     pub own: PathBuf,
-    /// Whether `own` is within a data directory of etcd, whose files may have been deleted since.
-    pub(crate) is_nested: bool,
+    /// The directory with etcd's layout that `own` is within, or else `own` itself.
+    pub root: PathBuf,
     /// The files of etcd, if they exist.
     pub etcd_files: Option<EtcdFiles>,
+}
+
+impl DataLocation {
+    pub(crate) fn is_nested(&self) -> bool {
+        self.own != self.root
+    }
 }
 
 /// Finds our files and etcd's, given the options `data-dir` and `wal-dir`.
@@ -92,12 +91,13 @@ fn list(directory: &Path) -> impl Iterator<Item = DirEntry> + use<> {
     fs::read_dir(directory).into_iter().flatten().flatten()
 }
 
-/// Tells whether an entry is etcd's folder `member` or ours under another name, or the folder with the certificates of its `auto-tls`.
+/// Tells whether an entry is a folder `member` or ours under another name, or the folder with the certificates of its `auto-tls`.
 fn is_leftover(entry: DirEntry) -> bool {
     let name = entry.file_name();
     name == "fixtures"
         || name.to_string_lossy().starts_with(REPLACED_PREFIX)
         || entry.path().join("snap/db").is_file()
+        || is_guarded(&entry.path())
 }
 
 /// Tells whether a data directory has files of etcd, or what is left of them.
@@ -111,22 +111,31 @@ fn locate(configured: &Path, wal_dir: Option<&Path>, of_unit: &Path) -> DataLoca
         if staged.is_dir() {
             return Some(DataLocation {
                 own: staged,
-                is_nested: true,
+                root: directory.to_owned(),
                 etcd_files: None,
             });
         }
-        let (member, own) = (directory.join(ETCD_FOLDER), directory.join(OWN_FOLDER));
-        let etcd_files = member.is_dir().then(|| EtcdFiles {
-            data_dir: directory.to_owned(),
-            wal_dir: wal_dir.map_or_else(|| member.join("wal"), Path::to_owned),
-        });
+
+        let member = directory.join(ETCD_FOLDER);
+        let (inner, outer) = (directory.join(INNER_FOLDER), directory.join(OWN_FOLDER));
+        let has_inner = inner.is_dir() && !is_link_to(&inner, LINK_TO_OUTER);
+        let has_outer = outer.is_dir() && !is_link_to(&outer, INNER_FOLDER);
         let was_of_etcd =
             || !is_claimed(directory) && (is_of_etcd || has_traces_of_etcd(directory));
-        let is_nested = etcd_files.is_some() || !member.exists() && (own.is_dir() || was_of_etcd());
-        is_nested.then_some(DataLocation {
-            own,
-            is_nested,
-            etcd_files,
+        let is_nested = member.is_dir() || !member.exists() && (has_outer || was_of_etcd());
+
+        let has_etcd_files = member.is_dir() && !is_guarded(&member);
+        is_nested.then(|| DataLocation {
+            own: if has_outer && !has_inner {
+                outer
+            } else {
+                inner
+            },
+            root: directory.to_owned(),
+            etcd_files: has_etcd_files.then(|| EtcdFiles {
+                data_dir: directory.to_owned(),
+                wal_dir: wal_dir.map_or_else(|| member.join("wal"), Path::to_owned),
+            }),
         })
     };
     let of_debian = || {
@@ -138,7 +147,7 @@ fn locate(configured: &Path, wal_dir: Option<&Path>, of_unit: &Path) -> DataLoca
         .or_else(of_debian)
         .unwrap_or_else(|| DataLocation {
             own: configured.to_owned(),
-            is_nested: false,
+            root: configured.to_owned(),
             etcd_files: None,
         })
 }
@@ -161,7 +170,6 @@ mod tests {
         }
         let of_unit = if is_of_unit { root } else { Path::new("/none") };
         let found = locate(root, None, of_unit);
-        assert_eq!(found.is_nested, found.own != root);
         let relative = |path: &Path| {
             path.strip_prefix(root)
                 .expect("below")
@@ -177,19 +185,26 @@ mod tests {
 
     #[test]
     fn our_files_are_nested_only_where_etcd_was() {
-        let cases: [(&[&str], bool, &str, Option<&str>); 13] = [
-            (&["fixtures/"], false, "oxetcd", None),
-            (&["old/snap/", "old/snap/db"], false, "oxetcd", None),
-            (&["default/"], true, "default/oxetcd", None),
+        let cases: [(&[&str], bool, &str, Option<&str>); 15] = [
+            (&["fixtures/"], false, "member/oxetcd", None),
+            (&["old/snap/", "old/snap/db"], false, "member/oxetcd", None),
+            (&["default/"], true, "default/member/oxetcd", None),
             (&[], true, "", None),
             (&["member"], true, "", None),
             (&["member", "oxetcd/"], true, "", None),
-            (&["member/"], false, "oxetcd", Some("")),
+            (&["member/"], false, "member/oxetcd", Some("")),
+            (&["member/", "oxetcd/"], false, "oxetcd", Some("")),
+            (
+                &["member/oxetcd/", "oxetcd/"],
+                false,
+                "member/oxetcd",
+                Some(""),
+            ),
             (&["oxetcd/"], false, "oxetcd", None),
             (
                 &["default/member/"],
                 true,
-                "default/oxetcd",
+                "default/member/oxetcd",
                 Some("default"),
             ),
             (&["default/oxetcd/"], true, "default/oxetcd", None),

@@ -9,9 +9,8 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use super::data_dir::{
-    DataLocation, OWN_FOLDER, STAGED_FOLDER, UNIT_DATA_DIR, has_traces_of_etcd, is_claimed,
-};
+use super::data_dir::{DataLocation, UNIT_DATA_DIR, has_traces_of_etcd, is_claimed};
+use super::layout::{INNER_FOLDER, OWN_FOLDER, STAGED_FOLDER};
 
 /// The file in a directory of ours that names its defaults.
 const DEFAULTS_FILE: &str = "defaults";
@@ -32,15 +31,18 @@ impl Defaults {
     }
 
     fn choose_for_unit(location: &DataLocation, has_own_address: bool, of_unit: &Path) -> Self {
-        let own = &location.own;
-        let above_restore = own.ancestors().nth(2);
-        let Some(directory) = above_restore.filter(|_| own.ends_with(STAGED_FOLDER)) else {
-            return Self::find_in(own, location.is_nested, has_own_address);
-        };
+        let (own, directory) = (&location.own, &location.root);
+        if *own != directory.join(STAGED_FOLDER) {
+            return Self::find_in(own, location.is_nested(), has_own_address);
+        }
 
         // Prefer what this host shows to what the backup says, because the backup may be from another cluster.
-        let earlier = directory.join(OWN_FOLDER);
-        if earlier.is_dir() && !is_same_member(&earlier, own) {
+        let mut earlier = [INNER_FOLDER, OWN_FOLDER]
+            .map(|name| directory.join(name))
+            .into_iter();
+        if let Some(earlier) =
+            earlier.find(|earlier| earlier.is_dir() && !is_same_member(earlier, own))
+        {
             return Self::find_in(&earlier, true, has_own_address);
         }
         if is_claimed(directory) {
@@ -96,6 +98,18 @@ impl Defaults {
             // Within a directory of etcd, they apply without a file.
             Self::Etcd3 if path.exists() => fs::remove_file(path),
             Self::Etcd3 => Ok(()),
+        }
+    }
+
+    /// Lets a directory of ours keep its defaults as it moves into a directory of etcd.
+    ///
+    /// # Errors
+    ///
+    /// The file cannot be written.
+    pub fn keep(directory: &Path) -> io::Result<()> {
+        match Self::read(directory) {
+            Some(_) => Ok(()),
+            None => Self::Own.write(directory),
         }
     }
 

@@ -12,6 +12,7 @@ mod data_dir;
 mod data_paths;
 mod defaults;
 pub(crate) mod errors;
+pub mod layout;
 mod migrate;
 mod obstacles;
 pub(crate) mod origin;
@@ -27,10 +28,7 @@ pub mod values;
 mod tests;
 
 pub use action::{Action, read_action};
-pub use data_dir::{
-    EtcdFiles, OWN_FOLDER, REPLACED_PREFIX, STAGED_FOLDER, UNIT_DATA_DIR, has_snapshot,
-    is_of_earlier_release, locate_data,
-};
+pub use data_dir::{EtcdFiles, UNIT_DATA_DIR, has_snapshot, is_of_earlier_release, locate_data};
 pub use data_paths::{list_data_paths, list_discovery_paths};
 pub use defaults::Defaults;
 pub use errors::ConfigError;

@@ -3,12 +3,13 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use nix::unistd::{Gid, Uid, User, geteuid, setgid, setgroups, setuid};
+use nix::unistd::{Gid, Uid, User, geteuid, getppid, setgid, setgroups, setuid};
 
 /// If this process is root's and the directory belongs to another user, continue as that user, and return its name or
 /// number. Otherwise files of root would be in it, which its owner, such as `etcd.service`, cannot read.
 ///
-/// Call it before threads are started. It does nothing if the directory does not exist.
+/// Call it before threads are started. It does nothing if the directory does not exist, or in a service, whose unit
+/// names the user.
 ///
 /// # Errors
 ///
@@ -18,7 +19,7 @@ pub fn switch_to_owner(directory: &Path) -> nix::Result<Option<String>> {
         return Ok(None);
     };
     let owner = Uid::from_raw(found.uid());
-    if !geteuid().is_root() || owner.is_root() {
+    if !geteuid().is_root() || owner.is_root() || is_main_process() {
         return Ok(None);
     }
     let user = User::from_uid(owner)?;
@@ -31,4 +32,9 @@ pub fn switch_to_owner(directory: &Path) -> nix::Result<Option<String>> {
     Ok(Some(
         user.map_or_else(|| owner.to_string(), |user| user.name),
     ))
+}
+
+/// Returns whether systemd has started this very process. A command in a service's script inherits the variable too.
+fn is_main_process() -> bool {
+    std::env::var_os("INVOCATION_ID").is_some() && getppid().as_raw() == 1
 }

@@ -326,7 +326,7 @@ fn restore(format: Output, file: &Path, matches: &ArgMatches) -> Result<(), Exit
         .or_else(hostname)
         .filter(|name| !name.is_empty());
     let name = name.ok_or_else(|| Exit::usage("this host has no name: set --name"))?;
-    let (text, json) = restore_as(file, data_dir, &name, matches, |path| {
+    let (text, json) = restore_as(file, (data_dir, data_dir), &name, matches, |path| {
         Ok((read(path, open(path)?)?, None))
     })?;
     note_default_ports(data_dir);
@@ -353,10 +353,11 @@ pub(crate) fn is_valid_name(name: &str) -> bool {
     !name.is_empty() && !name.contains('/') && !name.contains(char::is_control)
 }
 
-/// Restores a backup for the member `name`, with `--bump-revision` and `--keep-expired`. Returns the result as text and as JSON.
+/// Restores a backup for the member `name`, with `--bump-revision` and `--keep-expired`. Its files go to `own`, which is
+/// `data_dir` or a folder in it. Returns the result as text and as JSON.
 pub(crate) fn restore_as(
     file: &Path,
-    data_dir: &Path,
+    (data_dir, own): (&Path, &Path),
     name: &str,
     matches: &ArgMatches,
     open: impl FnOnce(&Path) -> Result<(Backup, Option<RestoreInputs>), Exit>,
@@ -383,7 +384,7 @@ pub(crate) fn restore_as(
     }
     let mut progress = Progress::new();
     progress.show("writing the data directory");
-    let cluster = backup.restore_among(data_dir, name, joint.as_ref());
+    let cluster = backup.restore_among(own, name, joint.as_ref());
     progress.clear();
     let cluster = cluster.map_err(Exit::from_local)?;
     let restored = match backup.origin() {

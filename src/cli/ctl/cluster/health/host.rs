@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-use oxetcd_agent::backups::BackupStatus;
+use oxetcd_agent::backups::{BackupStatus, find_member_directory};
 use oxetcd_agent::hook::list_leftovers;
 use oxetcd_agent::hook::status::{self, Condition, HookStatus, Statuses};
 use oxetcd_fleet::report::rate_notice;
 use oxetcd_fleet::rollout::advice::format_command;
 use oxetcd_lifecycle::diagnosis::finding::{Finding, Level, finding};
+use oxetcd_system::config::layout::{INNER_FOLDER, LINK_TO_OUTER, is_link_to};
 
 use super::rollouts::{HaltDetails, RolloutSurvey};
 use crate::hook::status::{list_idle_files, quote_output, read_existing};
@@ -48,7 +49,11 @@ pub(super) async fn diagnose(
         }
         Some((level, text, advice))
     });
-    let checks = [("hooks", checked), ("backups", backups())];
+    let checks = [
+        ("hooks", checked),
+        ("backups", backups()),
+        ("backups", Ok(check_member_folder())),
+    ];
     checks
         .into_iter()
         .filter_map(|(check, result)| match result {
@@ -99,6 +104,24 @@ fn diagnose_notices(state: &Path, hooks: &Statuses, hosts: &[Finding]) -> Vec<Fi
 
 /// The level, the finding and the advice of a check, or `None` if there is nothing to check.
 type Checked = Option<(Level, String, String)>;
+
+/// Warns if the keys are outside the folder `member`, where only the operator may end that.
+fn check_member_folder() -> Checked {
+    let own = find_member_directory()?;
+    let root = own.parent()?;
+    if !is_link_to(&root.join(INNER_FOLDER), LINK_TO_OUTER) {
+        return None;
+    }
+
+    let root = root.display();
+    let text = format!(
+        "a copy of {root}/member has no keys, because an earlier release has put them beside that folder"
+    );
+    let advice = format!(
+        "once no script deletes that folder, stop etcd, and run: rm {root}/{INNER_FOLDER} && mv {root}/oxetcd {root}/member"
+    );
+    Some((Level::Warning, text, advice))
+}
 
 /// Returns the output of each failing hook, unless the findings about all `hosts` have it.
 fn quote_failures(state: &Path, hooks: &Statuses, hosts: &[Finding]) -> String {

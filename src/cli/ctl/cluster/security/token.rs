@@ -14,6 +14,7 @@ use oxetcd_base::cluster::secret::Secret;
 use oxetcd_base::util::user_file;
 use oxetcd_lifecycle::membership::keyring::Keyring;
 use oxetcd_lifecycle::membership::secrets::{self, SecretsError};
+use oxetcd_system::config::locate_data;
 use oxetcd_system::config::sources::protection;
 use oxetcd_system::host::stderr;
 use oxetcd_system::host::systemd::sandbox::DATA_DIRECTORY;
@@ -96,7 +97,7 @@ fn create(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let mut secret = read_secret(Path::new(file))?;
     if file == MEMBER_SECRET_FILE {
         // A member's file keeps the old secret after `site replace-secret`.
-        secret = Keyring::find_current(Path::new(DATA_DIRECTORY), secret)
+        secret = Keyring::find_current(&locate_data(Path::new(DATA_DIRECTORY), None).own, secret)
             .map_err(|error| Exit::usage(format!("{file}: {error}")))?;
     }
 

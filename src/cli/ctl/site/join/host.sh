@@ -171,6 +171,7 @@ check_other_etcd() {
     remedy="stop that etcd and move its data away, or see docs/migrate/from-etcd.md in the manual"
     for directory in /var/lib/etcd /var/lib/etcd/*; do
         [ -d "$directory/member" ] || continue
+        if grep -qsx oxetcd "$directory/member/oxetcd/defaults"; then continue; fi
         obstacle "$directory holds data of another etcd; $remedy"
         has_other_data=true
     done

@@ -50,9 +50,9 @@ const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time after a refusal to join, which an operator has to resolve.
 const REFUSAL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The remedy that gives up the writes of oxetcd. A host that was added later has our files directly in its data directory.
-const KEEP_ETCD: &str = "To keep etcd's, stop all hosts, and on each move the folder 'oxetcd' away from the data directory, or the \
-    whole directory if it has no folder 'member'";
+/// The remedy that gives up the writes of oxetcd.
+const KEEP_ETCD: &str = "To keep etcd's, stop all hosts, and on each move oxetcd's files away, as \"Switching again\" in \
+    /usr/share/doc/oxetcd/docs/migrate/back-to-etcd.md describes";
 
 /// The part of this host in a takeover, which may be long over.
 pub struct Takeover {
@@ -209,25 +209,13 @@ impl Takeover {
     pub fn complete(&mut self) -> Result<(), Failure> {
         if std::mem::replace(&mut self.record.state.phase, Phase::Serving) != Phase::Serving {
             self.save()?;
-            info!(
-                "the takeover from etcd is complete; its files are unchanged, and no longer used"
-            );
+            info!("the takeover from etcd is complete");
         }
         Ok(())
     }
 
     fn read(config: &MemberConfig) -> Result<Option<Self>, Failure> {
         let path = &config.data_dir;
-        let is_nested = path.ends_with(oxetcd_system::config::OWN_FOLDER);
-        if is_nested && config.etcd_files.is_none() && DataDir::is_used(path) && !config.force {
-            // The operator may have removed etcd's folder to free its space, or to start afresh.
-            info!(
-                path = %path.display(),
-                "keys are kept outside etcd's folder 'member'; to reset this member, stop etcd and remove everything in \
-                 its data directory, or start it once with -force"
-            );
-        }
-
         let stored = Record::load(path)?;
         if stored.is_none() && DataDir::is_used(path) {
             return Ok(None);
@@ -350,17 +338,13 @@ impl Takeover {
 }
 
 fn explain_divergence(config: &MemberConfig, state: &State, founder: Founder) -> Failure {
-    let etcd = config
-        .etcd_files
-        .as_ref()
-        .map(|files| files.data_dir.join("member"));
     Failure::Directory(format!(
         "etcd has committed entry {} on this host, but the oxetcd cluster began at entry {} of {}, so each has writes that the \
-         other may lack. {KEEP_ETCD}. To keep oxetcd's, move the folder {} away and start with initial-cluster-state=existing",
+         other may lack. {KEEP_ETCD}. To keep oxetcd's, move {}/member away and start with initial-cluster-state=existing",
         state.data.committed.index,
         founder.last.index,
         name_member(state, founder.member),
-        etcd.unwrap_or_default().display()
+        config.data_root.display()
     ))
 }
 
@@ -397,7 +381,7 @@ fn read_etcd(
         Err(error @ etcd_data::Error::InUse) => Err(Failure::Other(format!("{path}: {error}"))),
         Err(error) if known.is_some() => Err(Failure::Directory(format!(
             "the files of etcd in {path} have changed since they were taken over, and cannot be compared. If you need nothing in \
-             them, remove the folder 'member' there. The reason: {error}"
+             them, remove member/snap and member/wal there. The reason: {error}"
         ))),
         Err(error) => Err(Failure::Directory(format!(
             "the data of etcd in {path} is not taken over, and nothing was changed: {error}. If the remedy needs etcd, install \
@@ -447,8 +431,7 @@ fn explain_later_writes(config: &MemberConfig, etcd: &Path) -> Failure {
     let theirs = theirs.display();
     Failure::Directory(format!(
         "etcd has written to {theirs} since oxetcd took its data over into {ours}, so each may have keys, users or members that the \
-         other lacks. {KEEP_ETCD}; to keep oxetcd's, stop all hosts, put back each data directory that you moved away to go back \
-         to etcd, and move the folder 'member' away where there is one (a file of that name is oxetcd's)"
+         other lacks. {KEEP_ETCD}; to keep oxetcd's, move the folders snap and wal out of {theirs}"
     ))
 }
 

@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io::Read;
 use std::path::Path;
 
+use oxetcd_system::config::layout::{INNER_FOLDER, STAGED_FOLDER};
 use oxetcd_system::host::LOST_AND_FOUND;
 
 use super::aside::is_aside;
@@ -32,6 +33,9 @@ pub(crate) fn check(path: &Path, names: &[String]) -> Result<(), StorageError> {
     };
     let export = "'etcdctl export --data-dir' reads their keys";
     let has = |name: &str| names.iter().any(|there| there == name);
+    if path.join(INNER_FOLDER).exists() || path.join(STAGED_FOLDER).exists() {
+        return foreign("the data of a member (member/)".to_owned());
+    }
     if path.join(MEMBER_FILE).is_dir() {
         return foreign(format!("files of etcd 2 or later (member/); {export}"));
     }
@@ -55,31 +59,10 @@ pub(crate) fn check(path: &Path, names: &[String]) -> Result<(), StorageError> {
     if has_etcd_log(&path.join(segment::FOLDER)) {
         return foreign(format!("the log of etcd 2 or later ({}/)", segment::FOLDER));
     }
-    let ours = [
-        LOCK_FILE,
-        MEMBER_FILE_COPY,
-        MEMBER_FILE_NEXT,
-        KEY_FILE,
-        KEY_FILE_COPY,
-        KEY_FILE_NEXT,
-        RESERVE_FILE,
-        TAKEOVER_FILE,
-        TAKEOVER_FILE_NEXT,
-        segment::FOLDER,
-        snapshot::FOLDER,
-        super::MIGRATION_FOLDER,
-        super::ORIGINAL_FOLDER,
-        LOST_AND_FOUND,
-        IGNORE_ETCD,
-        super::ETCD3_MARKER,
-        super::RESTORED_MARKER,
-        super::DEFAULTS_FILE,
-    ];
     let is_etcd = |name: &str| path.join(name).join(MEMBER_FILE).is_dir();
-    let is_known = |name: &str| ours.contains(&name) || super::copy::FOLDERS.contains(&name);
     let mut others = names
         .iter()
-        .filter(|name| !is_known(name) && !is_side_file(name) && !is_aside(name));
+        .filter(|name| !is_own(name) && ![LOST_AND_FOUND, IGNORE_ETCD].contains(&name.as_str()));
 
     // A worker or a standby has no member file. Like a member, it must still start if somebody has saved a file here.
     let is_ours = has(LOCK_FILE) && ["members", "standby", ENROLMENT_FILE].into_iter().any(has);
@@ -97,6 +80,43 @@ pub(crate) fn check(path: &Path, names: &[String]) -> Result<(), StorageError> {
         Some(other) => foreign(format!("{other:?}, which is a file of another program")),
         None => Ok(()),
     }
+}
+
+/// Returns whether a member, a standby or a worker writes an entry of this name.
+fn is_own(name: &str) -> bool {
+    let ours = [
+        LOCK_FILE,
+        MEMBER_FILE,
+        MEMBER_FILE_COPY,
+        MEMBER_FILE_NEXT,
+        KEY_FILE,
+        KEY_FILE_COPY,
+        KEY_FILE_NEXT,
+        RESERVE_FILE,
+        TAKEOVER_FILE,
+        TAKEOVER_FILE_NEXT,
+        segment::FOLDER,
+        snapshot::FOLDER,
+        super::MIGRATION_FOLDER,
+        super::ORIGINAL_FOLDER,
+        super::ETCD3_MARKER,
+        super::RESTORED_MARKER,
+        super::DEFAULTS_FILE,
+    ];
+    ours.contains(&name)
+        || super::copy::FOLDERS.contains(&name)
+        || is_side_file(name)
+        || is_aside(name)
+}
+
+/// Selects our entries among the `names` in `path`. etcd may have a folder `member` there, and its log in `wal`.
+pub(super) fn select_own(path: &Path, mut names: Vec<String>) -> Vec<String> {
+    names.retain(|name| match name.as_str() {
+        MEMBER_FILE => path.join(name).is_file(),
+        segment::FOLDER => !has_etcd_log(&path.join(name)),
+        name => is_own(name),
+    });
+    names
 }
 
 /// Returns the first of the data directories of etcd in `list`, one on each line, whose keys the operator would expect in

@@ -159,6 +159,17 @@ impl DataDir {
         lock(path)
     }
 
+    /// Locks a directory whatever it contains.
+    pub fn lock_unchecked(path: &Path) -> Result<FileLock, StorageError> {
+        lock(path)
+    }
+
+    /// Lists the entries of `path` that are ours.
+    pub fn list_own(path: &Path) -> io::Result<Vec<String>> {
+        let names = list(path).map_err(io::Error::other)?;
+        Ok(foreign::select_own(path, names))
+    }
+
     /// Records that the variables of etcd 3 apply to this directory.
     ///
     /// # Errors

@@ -111,7 +111,7 @@ fn check() -> Result<Forecast, Failure> {
         return Ok(forecast);
     };
     if let Some(files) = &config.etcd_files
-        && let Err(error) = switch_to_owner(&files.data_dir)
+        && let Err(error) = switch_to_owner(config.find_owned_folder())
     {
         forecast.warn(format!(
             "cannot run as the owner of {}: {error}",
@@ -209,6 +209,7 @@ fn choose_data(
     };
     let mut config = config.unwrap_or_else(|| (*found).clone());
     config.data_dir.clone_from(&found.data_dir);
+    config.data_root.clone_from(&found.data_root);
     config.etcd_files.clone_from(&found.etcd_files);
     Some(config)
 }

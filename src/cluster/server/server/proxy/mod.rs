@@ -75,8 +75,8 @@ impl Proxy {
         )
         .await?;
         let client = client.for_clients(&config).await;
-        let socket = config.unix_socket.as_ref().map(unix_socket::open);
-        let mut client = client.with_socket(socket.transpose()?);
+        let socket = unix_socket::open_configured(config.unix_socket.as_ref())?;
+        let mut client = client.with_socket(socket);
         client.reserve_v3(&config).await?;
 
         let directory = bootstrap::open_for_proxy(&config, &tls.access)?;

@@ -19,6 +19,7 @@ use std::path::Path;
 
 use super::data_dir::{UNIT_DATA_DIR, is_claimed};
 use super::errors::ConfigError;
+use super::layout::INNER_FOLDER;
 use super::origin::Source;
 use super::table::OptionId;
 use super::table::etcd3::DEFINING;
@@ -75,6 +76,7 @@ fn prefer_data_dir_of_file(given: &mut Layer, file: &Layer) {
         && is_of_etcd
         && file.has_value(OptionId::DataDir)
         && !is_claimed(Path::new(UNIT_DATA_DIR))
+        && !is_claimed(&Path::new(UNIT_DATA_DIR).join(INNER_FOLDER))
     {
         given.remove(OptionId::DataDir);
     }

@@ -1,7 +1,7 @@
 //! The validated configuration of a member.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use oxetcd_base::cluster::{Address, Settings};
@@ -10,6 +10,9 @@ use super::Merged;
 use super::limits::ClientLimits;
 use super::proxy::ProxyMode;
 use crate::config::errors::ConfigError;
+use crate::config::origin::Source;
+use crate::config::sources::env::Variables;
+use crate::config::sources::layer::Layer;
 use crate::config::table::OptionId;
 use crate::config::values::TlsFiles;
 use crate::config::values::address::{Listen, PortAddress, parse_listen};
@@ -18,6 +21,9 @@ use crate::config::values::etcd3::Etcd3Settings;
 use crate::config::values::tls_policy::Managed;
 use crate::config::values::{self, Console, InvalidValue, Ready, invalid};
 use crate::config::{EtcdFiles, hostname};
+
+/// The variable with the default of `-unix-socket`, which the package gives to every `etcd.service`.
+const SOCKET_DEFAULT_VARIABLE: &str = "OXETCD_UNIX_SOCKET_DEFAULT";
 
 /// The configuration of a member, validated.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,8 +35,10 @@ pub struct MemberConfig {
     pub name_chosen: bool,
     /// Whether the name was configured with `%H` or `%m`. Then the recorded name has precedence too.
     pub(crate) is_name_expanded: bool,
-    /// The directory of our files: the data directory as given, or a subdirectory if etcd has used that.
+    /// The directory of our files: the data directory as given, or a folder within a directory with etcd's layout.
     pub data_dir: PathBuf,
+    /// That directory with etcd's layout, or else `data_dir`.
+    pub data_root: PathBuf,
     /// The files of etcd in the data directory, if they exist.
     pub etcd_files: Option<EtcdFiles>,
     /// Whether the member is configured with etcd 3's URL options, or runs in a data directory of etcd.
@@ -121,6 +129,13 @@ pub struct MemberConfig {
 }
 
 impl MemberConfig {
+    /// Returns the innermost folder of the data that exists, whose owner the member runs as.
+    pub fn find_owned_folder(&self) -> &Path {
+        let mut folders = self.data_dir.ancestors();
+        let found = folders.find(|folder| folder.exists() || *folder == self.data_root);
+        found.unwrap_or(&self.data_root)
+    }
+
     /// Returns whether the name in the data directory has precedence over [`Self::name`].
     pub fn can_keep_name(&self) -> bool {
         !self.name_chosen || self.is_name_expanded
@@ -191,6 +206,8 @@ impl MemberConfig {
 /// A unix socket for clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnixSocket {
+    /// Whether it is only the default of the installation, so that a start does not depend on it.
+    pub is_default: bool,
     /// Its path.
     pub path: PathBuf,
     /// Its permissions.
@@ -254,6 +271,7 @@ impl Merged {
             is_name_expanded: expanded.is_some(),
             name: expanded.unwrap_or(name),
             name_chosen,
+            data_root: data_dir.clone(),
             data_dir,
             // `Translation::complete` sets these three.
             etcd_files: None,
@@ -402,12 +420,38 @@ impl Merged {
         Ok((heartbeat, election))
     }
 
+    /// Adds the installation's default of `-unix-socket`, unless an option names a socket or none. Returns whether it did.
+    pub(crate) fn add_default_socket(&mut self, variables: &Variables) -> bool {
+        let is_chosen = self.values().contains_key(&OptionId::UnixSocket);
+        let Some(path) = variables
+            .get(SOCKET_DEFAULT_VARIABLE)
+            .filter(|_| !is_chosen)
+        else {
+            return false;
+        };
+
+        let mut layer = Layer::default();
+        let source = Source::Variable(SOCKET_DEFAULT_VARIABLE.to_owned());
+        layer.set(
+            OptionId::UnixSocket,
+            source,
+            path.to_string_lossy().into_owned(),
+        );
+        self.extend_below(layer);
+        true
+    }
+
     fn unix_socket(&self) -> Result<Option<UnixSocket>, ConfigError> {
         let path = self.get(OptionId::UnixSocket, values::parse_path)?;
         let mode = self.require(OptionId::UnixSocketMode, values::parse_mode)?;
         let group = self.get(OptionId::UnixSocketGroup, |text| Ok(text.trim().to_owned()))?;
         let group = group.filter(|group| !group.is_empty());
-        let socket = |path: PathBuf| UnixSocket { path, mode, group };
+        let socket = |path: PathBuf| UnixSocket {
+            path,
+            mode,
+            group,
+            is_default: false,
+        };
         Ok(path.filter(|path| !path.is_empty()).map(socket))
     }
 

@@ -190,6 +190,7 @@ fn embedded_member(directory: Option<PathBuf>) -> Result<MemberConfig, ConfigErr
     layer.set(OptionId::Name, source, String::from("discovery"));
     let mut config = Merged::new(ETCD_OPTIONS, [layer]).validate(None)?;
     config.data_dir = directory.unwrap_or(config.data_dir);
+    config.data_root.clone_from(&config.data_dir);
     config.client_limits.value_bytes = REGISTRATION_BYTES_MAX;
     Ok(config)
 }

@@ -1,6 +1,7 @@
 //! The service manager: notifications, inherited sockets, and the unit files of this service. Without a service
 //! manager, these functions do nothing.
 
+mod commands;
 mod drop_ins;
 mod environment;
 mod mounts;
@@ -18,6 +19,7 @@ use sd_notify::NotifyState;
 
 use crate::config::sources::credentials;
 
+pub use commands::check_api_if_requested;
 pub use drop_ins::{
     check_environment, check_environment_files, is_customized, list_changed_variables,
 };

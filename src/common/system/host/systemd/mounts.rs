@@ -23,11 +23,7 @@ type ListPaths = fn(Vec<OsString>, &Variables) -> Vec<PathBuf>;
 
 /// If the command line is `-mount-data UNIT`, mounts what that unit's start needs and returns the exit code.
 pub fn mount_data_if_requested(list_paths: ListPaths) -> Option<ExitCode> {
-    let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
-    let unit = match arguments.as_slice() {
-        [flag, unit] if flag == "-mount-data" => unit.to_string_lossy(),
-        _ => return None,
-    };
+    let unit = find_requested_unit("-mount-data")?;
 
     // The service checks its credentials too, but only root can read every drop-in.
     match mount_data(&unit, list_paths).and_then(|()| check_credentials()) {
@@ -39,11 +35,24 @@ pub fn mount_data_if_requested(list_paths: ListPaths) -> Option<ExitCode> {
     }
 }
 
-fn mount_data(unit: &str, list_paths: ListPaths) -> Result<(), Failure> {
-    let variables = env::current();
+/// Returns the unit, if the command line is `FLAG UNIT`.
+pub(super) fn find_requested_unit(flag: &str) -> Option<String> {
+    let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
+    match arguments.as_slice() {
+        [given, unit] if given == flag => Some(unit.to_string_lossy().into_owned()),
+        _ => None,
+    }
+}
+
+/// Returns the arguments in the unit's `ExecStart=`.
+pub(super) fn list_arguments(unit: &str) -> Vec<OsString> {
     let start = UnitFiles::read(unit).and_then(|files| files.resolve(&BTreeMap::new()));
     let command = start.map(|start| start.command).unwrap_or_default();
-    let arguments: Vec<OsString> = command.into_iter().skip(1).map(OsString::from).collect();
+    command.into_iter().skip(1).map(OsString::from).collect()
+}
+
+fn mount_data(unit: &str, list_paths: ListPaths) -> Result<(), Failure> {
+    let (arguments, variables) = (list_arguments(unit), env::current());
 
     // Look again after each mount, because it may hold a link or a configuration file that leads to another one.
     let mut started = BTreeSet::new();

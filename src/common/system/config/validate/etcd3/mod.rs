@@ -110,6 +110,7 @@ impl Translation {
     /// [`ConfigError::Invalid`]: a value is not valid, or protection that it asks for would not be enforced.
     pub(crate) fn complete(&self, config: &mut MemberConfig) -> Result<Vec<String>, ConfigError> {
         config.data_dir.clone_from(&self.location.own);
+        config.data_root.clone_from(&self.location.root);
         config.etcd_files.clone_from(&self.location.etcd_files);
         config.is_etcd3 = self.is_etcd3;
         if config.etcd_files.is_some() {
@@ -207,7 +208,8 @@ impl Translation {
             return;
         };
         let valid = values::to_valid_name(name);
-        if valid != name && (self.location.is_nested || values::placeholder::find(name).is_none()) {
+        if valid != name && (self.location.is_nested() || values::placeholder::find(name).is_none())
+        {
             let (note, source) = (
                 format!("{source}: not valid as a name here, and read as {valid}"),
                 source.clone(),
@@ -317,7 +319,7 @@ fn choose_defaults(
         // Debian's unit names the member like the host.
         Some(directory) => has_urls && !Path::new(directory).starts_with(UNIT_DATA_DIR),
         None if hostname.is_some_and(|name| directory_of(name).exists()) => false,
-        None => has_urls || locate_data(&directory_of(DEFAULT_NAME), None).is_nested,
+        None => has_urls || locate_data(&directory_of(DEFAULT_NAME), None).is_nested(),
     };
     let default_name = if is_like_etcd && !text(OptionId::Name).is_some_and(values::has_specifier) {
         Some(DEFAULT_NAME)

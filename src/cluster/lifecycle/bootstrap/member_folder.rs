@@ -1,0 +1,284 @@
+//! Keeps the files of a member with etcd 3's options in the folder `member`, which the scripts of etcd's operators copy,
+//! move and delete. A start repeats whatever step a crash has cut short.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, symlink};
+use std::path::{Path, PathBuf};
+
+use tracing::{info, warn};
+
+use oxetcd_replication::wal::DataDir;
+use oxetcd_replication::wal::data_dir::notes::TAKEOVER_FILE;
+use oxetcd_system::config::layout::{
+    ETCD_FOLDER, GUARD, INNER_FOLDER, LINK_TO_OUTER, OWN_FOLDER, REPLACED_PREFIX, is_link_to,
+};
+use oxetcd_system::config::{Defaults, MemberConfig, is_of_earlier_release};
+use oxetcd_system::host::Failure;
+use oxetcd_system::host::atomic_file::sync_directory_of;
+
+use super::open_directory;
+use super::staged_restore::install_restore;
+
+/// The folder `member` while it is prepared.
+const NEXT_FOLDER: &str = "member.partial";
+
+/// The folder in `member` that has etcd's files once oxetcd serves.
+const RETIRED_FOLDER: &str = "before-switch";
+
+/// Brings the data directory into its layout, and sets `config.data_dir` to the folder with our files.
+///
+/// # Errors
+///
+/// [`Failure`]: the directory is in use or cannot be written, or its folder `member` leads to no data.
+pub fn arrange_directory(config: &mut MemberConfig) -> Result<(), Failure> {
+    let root = config.data_root.clone();
+    let (inner, outer) = (root.join(INNER_FOLDER), root.join(OWN_FOLDER));
+
+    if config.data_dir == root {
+        remove_unfinished(&root)?;
+        if !config.is_etcd3 || config.proxy.is_some() || is_of_earlier_release(&root) {
+            return Ok(());
+        }
+
+        let locked = open_directory(&root)?;
+        if let Err(error) = nest(&root) {
+            warn!(path = %root.display(), %error, "the keys stay outside the folder 'member', so a copy of that folder has none");
+        }
+        drop(locked);
+        if !inner.is_dir() {
+            return remove_unfinished(&root);
+        }
+        config.data_dir.clone_from(&inner);
+    }
+    install_restore(config)?;
+
+    // The guide of 0.9.0 tells the operator to delete `member` after a switch, so those keys must stay outside.
+    let was_switched = config.etcd_files.is_some() || outer.join(TAKEOVER_FILE).exists();
+    if config.data_dir == outer && !was_switched {
+        let _lock = DataDir::lock(&outer)?;
+        move_into_member(&root).map_err(cannot_move(&outer))?;
+        config.data_dir.clone_from(&inner);
+    }
+
+    if config.data_dir == inner {
+        check_link(&root)?;
+        if outer.is_dir() && !is_link_to(&outer, INNER_FOLDER) {
+            set_aside(&root, &outer, &inner)?;
+        }
+    }
+    set_flat_files_aside(&root, &config.data_dir)?;
+
+    if config.etcd_files.is_none() {
+        if !config.data_dir.exists() {
+            open_directory(&config.data_dir)?;
+        }
+        retire_etcd_files(config);
+    }
+    Ok(())
+}
+
+/// Fails if `member` is a copy from a time when the keys were outside.
+fn check_link(root: &Path) -> Result<(), Failure> {
+    if !is_link_to(&root.join(INNER_FOLDER), LINK_TO_OUTER) {
+        return Ok(());
+    }
+    Err(Failure::Directory(format!(
+        "{root}/member has no keys, because they were in {root}/oxetcd, which is gone. If a restore has replaced them, they \
+         are in a folder {root}/{REPLACED_PREFIX}TIME: move it to {root}/{INNER_FOLDER}, in place of that link. To start \
+         without them, remove {root}/member",
+        root = root.display()
+    )))
+}
+
+/// Moves etcd's files from where etcd and its scripts would take them for the present data.
+/// If there are any, call it only once the member serves.
+pub fn retire_etcd_files(config: &MemberConfig) {
+    let root = &config.data_root;
+    if config.data_dir == *root {
+        return;
+    }
+
+    let is_outside = config.data_dir == root.join(OWN_FOLDER);
+    let retire = || {
+        create_folder(&root.join(ETCD_FOLDER))?;
+        if is_outside {
+            create_link(LINK_TO_OUTER, &root.join(INNER_FOLDER))?;
+        } else {
+            create_link(INNER_FOLDER, &root.join(OWN_FOLDER))?;
+        }
+        move_etcd_files(&root.join(ETCD_FOLDER))?;
+        guard(root)
+    };
+
+    // A full disk must not keep a member from serving.
+    if let Err(error) = retire() {
+        warn!(path = %root.display(), %error, "cannot keep etcd from starting on outdated files, retrying at the next start");
+    }
+}
+
+/// Makes etcd fail on this directory, as well as the scripts that read its `member/snap/db`.
+pub(super) fn guard(root: &Path) -> io::Result<()> {
+    create_link(GUARD, &root.join(ETCD_FOLDER).join("snap"))
+}
+
+/// Renames `earlier`, a folder of ours that `live` replaces. Deletes it instead if it is only a copy of `live`.
+pub(super) fn set_aside(root: &Path, earlier: &Path, live: &Path) -> Result<(), Failure> {
+    let _lock = DataDir::lock(earlier)?;
+    rename_replaced(root, earlier, live).map_err(cannot_move(earlier))
+}
+
+fn rename_replaced(root: &Path, earlier: &Path, live: &Path) -> io::Result<()> {
+    let now = jiff::Timestamp::now().as_nanosecond();
+    let aside = root.join(format!("{REPLACED_PREFIX}{now}"));
+
+    // Each start changes the file `member.copy`, which a standby lacks.
+    let read = |folder: &Path| fs::read(folder.join("member.copy")).ok();
+    let find_inode = |folder: &Path| Some(fs::metadata(folder.join("lock")).ok()?.ino());
+    let is_copy = read(earlier).is_some_and(|identity| Some(identity) == read(live))
+        || find_inode(earlier).is_some_and(|inode| Some(inode) == find_inode(live));
+    rename(earlier, &aside)?;
+
+    if !is_copy || fs::remove_dir_all(&aside).is_err() {
+        warn!(kept_in = %aside.display(), "the folder 'member' replaces the earlier data of this member");
+    }
+    Ok(())
+}
+
+/// Gives the files that lie directly in `root` a second name in a new `member`, which one rename then puts in force.
+fn nest(root: &Path) -> io::Result<()> {
+    let names = DataDir::list_own(root)?;
+    let device = fs::metadata(root)?.dev();
+    for name in &names {
+        let metadata = fs::symlink_metadata(root.join(name))?;
+        if metadata.is_symlink() || metadata.dev() != device {
+            return Err(io::Error::other(format!("{name} is a link or a mount")));
+        }
+    }
+
+    let next = root.join(NEXT_FOLDER);
+    let own = next.join(OWN_FOLDER);
+    link_files(root, &names, &own)?;
+    Defaults::keep(&own)?;
+    create_link(GUARD, &next.join("snap"))?;
+    sync_directory_of(&own)?;
+    create_link(INNER_FOLDER, &root.join(OWN_FOLDER))?;
+
+    // Until the rename, the copy of this file stands for it.
+    let member = root.join(ETCD_FOLDER);
+    if member.is_file() {
+        fs::remove_file(&member)?;
+        info!(path = %root.join(INNER_FOLDER).display(), "data moved into the folder 'member'");
+    }
+    rename(&next, &member)
+}
+
+/// Removes what an interrupted [`nest`] or a deleted `member` has left in `root`.
+fn remove_unfinished(root: &Path) -> Result<(), Failure> {
+    let (next, link) = (root.join(NEXT_FOLDER), root.join(OWN_FOLDER));
+    if next.is_dir() {
+        let _lock = DataDir::lock_unchecked(root)?;
+        fs::remove_dir_all(&next).map_err(cannot_move(&next))?;
+    }
+    if is_link_to(&link, INNER_FOLDER) {
+        fs::remove_file(&link).map_err(cannot_move(&link))?;
+    }
+    Ok(())
+}
+
+fn link_files(from: &Path, names: &[impl AsRef<Path>], to: &Path) -> io::Result<()> {
+    create_folder(to)?;
+    for name in names {
+        let (source, target) = (from.join(name), to.join(name));
+        if source.is_dir() {
+            let entries = fs::read_dir(&source)?.map(|entry| Ok(PathBuf::from(entry?.file_name())));
+            link_files(&source, &entries.collect::<io::Result<Vec<_>>>()?, &target)?;
+        } else if fs::hard_link(&source, &target).is_err() {
+            fs::copy(&source, &target)?;
+            File::open(&target)?.sync_all()?;
+        }
+    }
+    File::open(to)?.sync_all()
+}
+
+/// Moves our files out of `root` itself, where they would come back to life once `live` is deleted.
+fn set_flat_files_aside(root: &Path, live: &Path) -> Result<(), Failure> {
+    let partial = root.join(format!("{REPLACED_PREFIX}partial"));
+    if !root.join("lock").is_file() && !partial.is_dir() {
+        return Ok(());
+    }
+
+    let holder = if root.join("lock").is_file() {
+        root
+    } else {
+        &partial
+    };
+    let _lock = DataDir::lock_unchecked(holder)?;
+    let move_all = || {
+        create_folder(&partial)?;
+        for name in DataDir::list_own(root)? {
+            match fs::rename(root.join(&name), partial.join(&name)) {
+                // A log that is left on a disk of its own starts no member.
+                Err(error) if error.kind() == ErrorKind::ResourceBusy => {}
+                moved => moved?,
+            }
+        }
+        rename_replaced(root, &partial, live)
+    };
+    if let Err(error) = move_all() {
+        warn!(path = %root.display(), %error, "cannot set earlier data aside, retrying at the next start");
+    }
+    Ok(())
+}
+
+/// Moves the folder `oxetcd` of an earlier release's restore into `member`.
+fn move_into_member(root: &Path) -> io::Result<()> {
+    let inner = root.join(INNER_FOLDER);
+    create_folder(&root.join(ETCD_FOLDER))?;
+    if inner.is_symlink() {
+        fs::remove_file(&inner)?;
+    }
+    rename(&root.join(OWN_FOLDER), &inner)
+}
+
+fn move_etcd_files(member: &Path) -> io::Result<()> {
+    if !member.join("snap").is_dir() {
+        return Ok(());
+    }
+
+    // An operator who has copied the files back for etcd has left the originals here.
+    let retired = member.join(RETIRED_FOLDER);
+    if retired.join("snap").exists() {
+        let now = jiff::Timestamp::now().as_second();
+        rename(&retired, &retired.with_extension(now.to_string()))?;
+    }
+    create_folder(&retired)?;
+
+    // Only `snap` must make room for the guard, so the log may stay on a disk of its own.
+    let _ = rename(&member.join("wal"), &retired.join("wal"));
+    rename(&member.join("snap"), &retired.join("snap"))?;
+    info!(path = %retired.display(), "etcd's files moved; they are needed only for the way back");
+    Ok(())
+}
+
+pub(super) fn create_folder(path: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(path)
+}
+
+fn create_link(target: &str, path: &Path) -> io::Result<()> {
+    if path.symlink_metadata().is_ok() {
+        return Ok(());
+    }
+    symlink(target, path)?;
+    sync_directory_of(path)
+}
+
+pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    fs::rename(from, to)?;
+    sync_directory_of(to)?;
+    sync_directory_of(from)
+}
+
+fn cannot_move(path: &Path) -> impl Fn(io::Error) -> Failure {
+    move |error| format!("cannot move {}: {error}", path.display()).into()
+}

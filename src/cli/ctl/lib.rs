@@ -31,6 +31,7 @@ pub(crate) use frame::terminal::output::Output;
 use frame::mode::Mode;
 use frame::policy::{self, ChoosePolicy};
 use frame::{aliases, dash, flag_name, global, terminal};
+use keys::v3::fallback::{self, Attempt};
 use keys::v3::{self, etcd};
 use oxetcd_system::config::{API_VERSION, argv, help, summary};
 use oxetcd_system::host::{client_name, stderr};
@@ -224,16 +225,23 @@ fn wants_json(arguments: Vec<OsString>) -> bool {
 }
 
 fn execute(mode: Mode, arguments: &[OsString]) -> Result<(), Exit> {
-    let Parsed {
-        matches,
-        is_etcd,
-        refusal,
-    } = Parser::new(mode).parse(arguments)?;
-    if let Some(refusal) = refusal {
-        return Err(refusal);
+    let parsed = Parser::new(mode).parse(arguments);
+    let (exit, attempt) = match parsed.and_then(|parsed| parsed.check(mode)) {
+        Ok(parsed) => match dispatch(mode, &parsed.matches, parsed.is_etcd) {
+            Ok(()) => return Ok(()),
+            Err(exit) => (exit, Attempt::Failed),
+        },
+        Err(exit) => (exit, Attempt::Refused),
+    };
+    if exit.code == 0 || Mode::is_chosen() {
+        return Err(exit);
     }
 
-    dispatch(mode, &matches, is_etcd)
+    let for_etcd = Parser::new(Mode::Etcd).try_parse(arguments);
+    match for_etcd.filter(|parsed| parsed.is_etcd && parsed.refusal.is_none()) {
+        Some(parsed) => fallback::run_if_only_v3(&parsed.matches, attempt, exit),
+        None => Err(exit),
+    }
 }
 
 fn dispatch(mode: Mode, matches: &ArgMatches, is_etcd: bool) -> Result<(), Exit> {
@@ -245,16 +253,6 @@ fn dispatch(mode: Mode, matches: &ArgMatches, is_etcd: bool) -> Result<(), Exit>
     };
     if is_etcd {
         return etcd::run(mode, matches);
-    }
-
-    let is_given = |id: &&str| global::is_given(matches, id);
-    if let Some(flag) = ["write-out", "hex"].into_iter().find(is_given)
-        && name != "v3"
-    {
-        let tip = v3::hints::suggest_etcd_command(mode, name).unwrap_or_default();
-        return Err(Exit::usage(format!(
-            "{name} has no --{flag}; its format is set by --output{tip}"
-        )));
     }
 
     let Some(verb) = verbs().find(|verb| verb.name == name) else {
@@ -288,6 +286,28 @@ impl Parsed {
             matches,
             is_etcd,
         })
+    }
+
+    /// Refuses what the parser accepts, and the command does not.
+    fn check(self, mode: Mode) -> Result<Self, Exit> {
+        if let Some(refusal) = self.refusal {
+            return Err(refusal);
+        }
+
+        let own_command = self
+            .matches
+            .subcommand_name()
+            .filter(|name| !self.is_etcd && *name != "v3");
+        let is_given = |id: &&str| global::is_given(&self.matches, id);
+        if let Some(name) = own_command
+            && let Some(flag) = ["write-out", "hex"].into_iter().find(is_given)
+        {
+            let tip = v3::hints::suggest_etcd_command(mode, name).unwrap_or_default();
+            return Err(Exit::usage(format!(
+                "{name} has no --{flag}; its format is set by --output{tip}"
+            )));
+        }
+        Ok(self)
     }
 }
 

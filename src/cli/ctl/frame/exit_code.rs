@@ -63,6 +63,11 @@ impl Exit {
         matches!(code, Some(RAFT_INTERNAL | LEADER_ELECTION))
     }
 
+    /// Returns whether the error is a response of the v2 keys API.
+    pub(crate) fn is_of_v2_api(&self) -> bool {
+        self.api.is_some()
+    }
+
     /// Converts a local error whose text is the whole message.
     pub(crate) fn from_local(error: impl Display) -> Self {
         Self::usage(error.to_string())

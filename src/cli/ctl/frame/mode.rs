@@ -80,6 +80,12 @@ impl Mode {
         })
     }
 
+    /// Returns whether a variable or the host's file names the API.
+    pub(crate) fn is_chosen() -> bool {
+        let file = find_configuration_directory().join(FILE);
+        variable(API).is_some() || variable(DEFAULT_API).is_some() || file.exists()
+    }
+
     /// Returns etcd's variable for a flag, if it is set and counts. It replaces ours.
     pub(super) fn find_variable(self, id: &str) -> Option<&'static str> {
         let (_, name) = ETCD_VARIABLES.iter().find(|(flag, _)| *flag == id)?;

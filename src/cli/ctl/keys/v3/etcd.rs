@@ -225,6 +225,11 @@ pub(crate) fn parse_status(error: &clap::Error, name: &str) -> u8 {
 
 /// Runs the command in the matches of the whole command line.
 pub(crate) fn run(mode: Mode, matches: &ArgMatches) -> Result<(), Exit> {
+    super::dispatch(&read_options(mode, matches)?, matches).map_err(Failure::into_etcd)
+}
+
+/// Reads the global options of the command in the matches of the whole command line.
+pub(super) fn read_options(mode: Mode, matches: &ArgMatches) -> Result<GlobalOptions, Exit> {
     let policy = super::find_policy(matches);
     if policy.uses_cluster
         && let Some(name) = global::find_conflict(mode, matches)
@@ -235,8 +240,7 @@ pub(crate) fn run(mode: Mode, matches: &ArgMatches) -> Result<(), Exit> {
     }
 
     let (name, inner) = args::subcommand(matches)?;
-    let global = GlobalOptions::read_for_etcd(mode, policy, matches)
+    GlobalOptions::read_for_etcd(mode, policy, matches)
         .and_then(|global| select_cluster(name, policy, global, inner))
-        .map_err(|exit| Status::BadArguments.of(exit).into_etcd())?;
-    super::dispatch(&global, matches).map_err(Failure::into_etcd)
+        .map_err(|exit| Status::BadArguments.of(exit).into_etcd())
 }

@@ -7,6 +7,7 @@ mod endpoint;
 pub(crate) mod etcd;
 pub(crate) mod etcdutl;
 mod failure;
+pub(crate) mod fallback;
 mod grants;
 pub(crate) mod hints;
 mod json;

@@ -19,6 +19,7 @@ def pytest_addoption(parser):
     parser.addoption("--upstream", type=Path, help="folder with etcd and etcdctl of etcd 3.4")
     parser.addoption("--upstream35", type=Path, help="folder with etcd and etcdctl of etcd 3.5")
     parser.addoption("--kubernetes", type=Path, help="folder with kube-apiserver and kubeadm of Kubernetes 1.34")
+    parser.addoption("--upstream37", type=Path, help="folder with the programs of etcd 3.7, which no registry has")
     parser.addoption("--against-upstream", action="store_true", help="use etcd 3 as every server, to try a new test")
     parser.addoption("--seed", type=int, default=random.randrange(1 << 31), help="repeats choices, though not timing")
 
@@ -64,6 +65,11 @@ def upstream(pytestconfig):
 @pytest.fixture(scope="session")
 def upstream35(pytestconfig):
     return pytestconfig.getoption("upstream35")
+
+
+@pytest.fixture(scope="session")
+def upstream37(pytestconfig):
+    return pytestconfig.getoption("upstream37") or pytest.skip("needs --upstream37 FOLDER")
 
 
 @contextlib.contextmanager

@@ -60,6 +60,7 @@ messages! {
         13 max_create_revision: i64,
     }
     RangeResponse { 1 header: ResponseHeader, 2 kvs: [KeyValue], 3 more: bool, 4 count: i64 }
+    RangeStreamResponse { 1 range_response: RangeResponse }
     PutRequest {
         1 key: Bytes,
         2 value: Bytes,

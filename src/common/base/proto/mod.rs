@@ -1,4 +1,4 @@
-//! The messages of etcd 3.6's v3 API, with their protobuf and JSON encodings.
+//! The messages of etcd 3.7's v3 API, with their protobuf and JSON encodings.
 //!
 //! Names and numbers are upstream's; a field that upstream does not write in snake case has its JSON name after `as`.
 //! An enum field is an `i32`, since the wire may carry any number: convert it with `try_from`.
@@ -22,4 +22,4 @@ pub use kv::*;
 pub use nesting::{NESTING_MAX, RequestOp, ResponseOp};
 
 /// The release of etcd whose API is served. Clients parse its numbers, so it has no suffix.
-pub const VERSION: &str = "3.5.30";
+pub const VERSION: &str = "3.7.5";

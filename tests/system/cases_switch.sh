@@ -34,6 +34,10 @@ has_said() { grep -qF -- "$1" "$HOSTS_STATE/h1/said" || { cat "$HOSTS_STATE/h1/s
 print_advice() { tr -d '\r' <"$HOSTS_STATE/h1/said" | sed -n "s/^oxetcd: .*$1: //p"; }
 # print_files PATH...: print the names, owners, modes and checksums of files.
 print_files() { host_run h1 "{ find $* -printf '%p %U %G %m\n' && find $* -type f -exec sha256sum {} +; } | sort"; }
+# print_etcd_files PATH...: print the same without oxetcd's files, and with etcd's at the paths that they had before the switch.
+print_etcd_files() { print_files "$@" | sed -E '/\/member\/oxetcd|\/before-switch [0-9]|\/member\/snap [0-9]+ [0-9]+ 777$/d; s,/before-switch/,/,' | sort; }
+# put_back_etcd_files DIRECTORY: take the manual's step before a return to etcd.
+put_back_etcd_files() { succeeds "$(guide_text back-to-etcd/files | sed "s,/var/lib/etcd/default,$1,")"; }
 print_old_key() { host_run h1 "${@:-etcdctl}" get --print-value-only old; }
 
 # check_serves [ETCDCTL...]: check that oxetcd runs, and has the key of etcd.
@@ -73,7 +77,7 @@ case_debian() {
   is "$listeners" print_listeners h1
   is_refused 'curl -s 127.0.0.1:2379/v3/kv/range -d "{\"key\":\"b2xk\"}"; false' "user name is empty"
   is h1 host_run h1 "${ctl[*]} member list | cut -d, -f3 | xargs"
-  before=$(print_files "$member")
+  before=$(print_etcd_files "$member")
   succeeds "${ctl[*]} put new ours; systemctl start etcd-backup"
   is_active h1 etcd-backup.timer
   guide h1 from-etcd/hook
@@ -83,12 +87,13 @@ case_debian() {
   host_reboot h1
   check_serves "${ctl[@]}"
   is ours host_run h1 "${ctl[@]}" get --print-value-only new
-  is "$before" print_files "$member"
+  is "$before" print_etcd_files "$member"
   is "$options" print_files /etc/default/etcd
 
   succeeds 'ETCDCTL_DEFAULT_API=2 etcdctl set /of-v2 1'
   guide h1 back-to-etcd/export >/dev/null
   succeeds 'systemctl stop etcd'
+  guide h1 back-to-etcd/files
   guide h1 back-to-etcd/back >/dev/null
   is "$options" print_files /etc/default/etcd
   is "" host_run h1 'dpkg-divert --list /etc/default/etcd; find /etc/systemd -name 00-replaces-etcd.conf'
@@ -104,8 +109,8 @@ case_debian() {
 
   # Both have written since the first switch, so the operator has to choose. This time with the transitional package.
   succeeds "${ctl[*]} put new theirs; apt-get install ./oxetcd_*.deb ./etcd-server_*.deb"
-  check_stopped /var/lib/etcd/default/oxetcd
-  succeeds 'mv /var/lib/etcd/default/oxetcd /root/first; systemctl start etcd'
+  check_stopped "$member/oxetcd"
+  succeeds "mv $member/oxetcd /root/first; systemctl start etcd"
   succeeds "apt-get purge etcd-server; apt-get purge '~c'; id etcd; systemctl restart etcd"
   is "$options" print_files /etc/default/etcd
   is theirs host_run h1 "${ctl[@]}" get --print-value-only new
@@ -124,12 +129,14 @@ switch_and_return() {
   listeners=$(print_listeners h1)
   succeeds 'dpkg-deb -x oxetcd_*.deb new; new/usr/bin/etcd -dry-run; systemctl stop etcd; new/usr/bin/etcd -dry-run'
   has_said "data: ${1%%/member*}, 1 key"
-  before=$(print_files "$1" /etc/default/etcd /etc/etcd/etcd.conf)
+  before=$(print_etcd_files "$1" /etc/default/etcd /etc/etcd/etcd.conf)
   succeeds 'apt-get install ./oxetcd_*.deb'
   check_serves "${@:2}"
   is "$listeners" print_listeners h1
   succeeds "systemctl reload etcd; systemctl restart etcd; ETCDCTL_DEFAULT_API=2 etcdctl -C unix:///run/etcd/client.sock set /a 1"
-  is "$before" print_files "$1" /etc/default/etcd /etc/etcd/etcd.conf
+  is "$before" print_etcd_files "$1" /etc/default/etcd /etc/etcd/etcd.conf
+  succeeds 'systemctl stop etcd'
+  put_back_etcd_files "${1%%/member*}"
   succeeds 'apt-get install --purge etcd-server etcd-client'
   is value print_old_key "${@:2}"
 }
@@ -186,7 +193,9 @@ case_old_script() {
   check_serves
 
   # The state in which an earlier release left a host, its upgrade, and the way back from there.
-  succeeds 'systemctl stop etcd; rm -r /var/lib/etcd/default/oxetcd /etc/etcd/default-api /etc/systemd/system/etcd.service.d/00-*
+  succeeds 'systemctl stop etcd'
+  put_back_etcd_files /var/lib/etcd/default
+  succeeds 'rm -r /var/lib/etcd/default/oxetcd /var/lib/etcd/default/member/oxetcd /etc/etcd/default-api /etc/systemd/system/etcd.service.d/00-*
     mv /var/lib/etcd/default /var/lib/etcd-before-oxetcd; systemctl daemon-reload; systemctl start etcd; etcdctl set /new ours
     dpkg -i oxetcd_*.deb; test ! -e /etc/etcd/default-api'
   within 20 is_active h1 etcd
@@ -209,7 +218,7 @@ case_reinstall() {
   within 30 host_run h1 etcdctl put old value
   succeeds 'apt-get install ./oxetcd_*.deb ./etcd-server_*.deb'
   check_stopped "/var/lib/etcd/default holds data of etcd that is newer"
-  # Where a restore with etcd's flags puts the store.
+  # Where a restore of 0.9.0 with etcd's flags has put the store.
   succeeds 'apt-get remove oxetcd; install -d -m 700 -o etcd -g etcd /var/lib/etcd/oxetcd
     find /var/lib/etcd -mindepth 1 -maxdepth 1 ! -name default ! -name oxetcd -exec mv -t /var/lib/etcd/oxetcd {} +
     apt-get install ./oxetcd_*.deb ./etcd-server_*.deb'
@@ -283,6 +292,29 @@ case_upstream() {
   succeeds 'mv etcd.service /etc/systemd/system; systemctl daemon-reload; systemctl start etcd'
   succeeds "$(print_block docs/migrate/from-etcd.md "What the packages do" 3)"
   check_serves /usr/bin/etcdctl
+  succeeds 'systemctl start etcd-backup; ls /var/lib/etcd-backup/*.snap; /usr/bin/etcdctl doctor'
+}
+
+# A new host with a role's own unit, which runs as root in a directory of the user etcd.
+case_own_unit() {
+  local endpoint=ETCDCTL_ENDPOINTS=http://127.0.0.1:2379
+  host_make h1
+  host_boot h1
+  succeeds 'systemctl stop etcd; rm /etc/credstore/etcd.peer-secret; install -d -o etcd -m 700 /data/etcd; test ! -e /etc/etcd/default-api
+    printf "%s\n" [Service] Type=notify User=root "ExecStart=/usr/bin/etcd --name h1 --data-dir /data/etcd \\" \
+      "--listen-client-urls http://127.0.0.1:2379 --advertise-client-urls http://127.0.0.1:2379" >/etc/systemd/system/etcd.service
+    systemctl daemon-reload; systemctl start etcd; etcdctl put old value; etcdctl member list -w json'
+  is root host_run h1 stat -c %U /data/etcd/member/oxetcd/key
+  succeeds "export $endpoint; etcdctl user add root --new-user-password=secret 2>/dev/null || true; etcdctl auth enable"
+  is_refused "$endpoint etcdctl get old" "user name is empty"
+
+  guide h1 from-etcd/hook
+  guide h1 from-etcd/hook-run >/dev/null
+  within 30 host_run h1 'journalctl -u etcd-hook@greet -o cat | grep -x hello'
+  succeeds 'systemctl start etcd-backup; ls /var/lib/etcd-backup/*.snap; etcdctl doctor'
+
+  # The operator's choice stays.
+  succeeds 'echo 2 >/etc/etcd/default-api; systemctl restart etcd; grep -x 2 /etc/etcd/default-api'
 }
 
 # The system extension over Debian's etcd, and back. Then the .rpm on a host as Fedora's etcd leaves it: its options are in /etc/etcd/etcd.conf.
@@ -295,9 +327,10 @@ case_rpm_switch() {
   succeeds "$(print_block docs/migrate/from-etcd.md "What the packages do" 1)"
   check_serves
   succeeds 'rm /etc/etcd/default-api; /usr/libexec/oxetcd/other-etcd merge; test ! -e /etc/etcd/default-api; systemctl stop etcd'
+  put_back_etcd_files /var/lib/etcd/default
   succeeds "$(print_block docs/migrate/from-etcd.md "What the packages do" 2)"
   is value print_old_key
-  succeeds 'etcd --version | grep "Version: 3"; systemctl is-enabled etcd; rm -r /var/lib/etcd/default/oxetcd /etc/etcd
+  succeeds 'etcd --version | grep "Version: 3"; systemctl is-enabled etcd; rm -r /var/lib/etcd/default/oxetcd /var/lib/etcd/default/member/oxetcd /etc/etcd
     mkdir fedora; cp /usr/bin/etcd /usr/bin/etcdctl fedora
     printf "%s\n" [Service] Type=notify User=etcd EnvironmentFile=-/etc/etcd/etcd.conf "ExecStart=/bin/bash -c /usr/bin/etcd" \
       [Install] WantedBy=multi-user.target >fedora/unit'
@@ -306,12 +339,13 @@ case_rpm_switch() {
     mv /var/lib/kept /var/lib/etcd; mv /var/lib/etcd/default /var/lib/etcd/default.etcd; mkdir /etc/etcd
     printf "%s\n" ETCD_NAME=h1 "ETCD_DATA_DIR=\"/var/lib/etcd/default.etcd\"" "ETCD_LISTEN_CLIENT_URLS=\"http://localhost:2379\"" \
       "ETCD_ADVERTISE_CLIENT_URLS=\"http://localhost:2379\"" >/etc/etcd/etcd.conf'
-  before=$(print_files /var/lib/etcd/default.etcd/member /etc/etcd/etcd.conf)
+  before=$(print_etcd_files /var/lib/etcd/default.etcd/member /etc/etcd/etcd.conf)
   succeeds 'rpm -i --nodeps ./*.rpm; systemctl enable --now etcd'
   has_said "wrote /etc/etcd/default-api"
   check_serves
   succeeds 'rpm -e oxetcd; test -f /var/lib/etcd/default.etcd/oxetcd/member; test ! -e /etc/systemd/system/etcd.service.d'
-  is "$before" print_files /var/lib/etcd/default.etcd/member /etc/etcd/etcd.conf
+  is "$before" print_etcd_files /var/lib/etcd/default.etcd/member /etc/etcd/etcd.conf
+  put_back_etcd_files /var/lib/etcd/default.etcd
   succeeds 'cp fedora/etcd* /usr/bin; cp fedora/unit /lib/systemd/system/etcd.service; systemctl daemon-reload
     systemctl is-enabled etcd; systemctl start etcd; dpkg-deb -x oxetcd_*.deb new; new/usr/bin/etcd -dry-run'
   has_said "data: /var/lib/etcd/default.etcd, 1 key"

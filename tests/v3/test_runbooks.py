@@ -104,7 +104,7 @@ def test_the_recovery_guide_with_a_snapshot_of_etcd_and_peer_tls(programs, proce
                      "--keep-expired", *member.options)
         assert member.options[1].is_dir()
     start(*site.members)
-    assert all(os.listdir(member.directory) == ["oxetcd"] for member in site.members)
+    assert all(sorted(os.listdir(member.directory / "member")) == ["oxetcd", "snap"] for member in site.members)
     (state,) = {(header["cluster_id"], int(header["revision"])) for header in map(read_header, site.members)}
     assert state[1] > 10**15 and site.list_names(site.members[2]) == ["m0", "m1", "m2"]
     saved = json.loads(run(programs / "etcdctl", "-o", "json", "snapshot", "status", SNAPSHOT))["keys"]
@@ -243,25 +243,27 @@ def test_a_runbook_may_move_only_the_folder_member(programs, processes, folder, 
     member.stop()
     # In our own form of a restore, it is a file without keys.
     run(programs / "etcdctl", "snapshot", "restore", backup, "--data-dir", folder / "own", "--name", member.name)
+    (member.directory / "member").rename(member.directory / "member.bak")
     run("mv", folder / "own/member", member.directory)
-    assert "only the file 'member'" in start_failing(member)
+    start_failing(member)
     (member.directory / "member").unlink()
+    (member.directory / "member.bak").rename(member.directory / "member")
     start(member)
-    # The old files are directly in the data directory at first, and then in its folder oxetcd.
-    for scratch in (folder / "first", folder / "second"):
-        site.ctl(member, "v3", "put", "k", "unwanted")
-        member.stop()
-        run(programs / "etcdutl", "snapshot", "restore", backup, "--data-dir", scratch)
-        run("rm", "-rf", member.directory / "member")
-        run("cp", "-r", scratch / "member", member.directory)
-        start(member)
-        assert site.read(member) == "saved"
+
+    # A copy over the present folder mixes no files.
+    site.ctl(member, "v3", "put", "k", "unwanted")
+    member.stop()
+    run(programs / "etcdutl", "snapshot", "restore", backup, "--data-dir", folder / "scratch")
+    run("cp", "-r", folder / "scratch/member", member.directory)
+    start(member)
+    assert site.read(member) == "saved"
     assert len(list(member.directory.glob("oxetcd.before-*/member"))) == 1
+
     site.ctl(member, "v3", "put", "k", "later")
     member.stop()
-    run("cp", "-r", scratch / "member", member.directory)
+    run("cp", "-r", folder / "scratch/member", member.directory)
     assert "has already run on the restore" in start_failing(member)
-    shutil.rmtree(member.directory / "member")
+    shutil.rmtree(member.directory / "member/oxetcd-restore")
     start(member)
     assert site.read(member) == "later"
 
@@ -305,10 +307,10 @@ def test_defrag_frees_compacted_versions_of_stopped_members(programs, processes)
     assert "in use" in run(programs / "etcdutl", "defrag", "--data-dir", first.directory, status=1)
     for member in site.members:
         member.stop()
-        before = max(member.directory.glob("snap/*.snap"))
+        before = max(member.directory.glob("member/oxetcd/snap/*.snap"))
         assert (before.stat().st_size > 300_000) == (member is first)
         assert run(programs / "etcdutl", "defrag", "--data-dir", member.directory) == ""
-        after = max(member.directory.glob("snap/*.snap"))
+        after = max(member.directory.glob("member/oxetcd/snap/*.snap"))
         assert after > before and after.stat().st_size < 100_000
     start(first, second)
     assert site.read(second) == "last" and len(set(site.store_hashes())) == 1
@@ -323,7 +325,7 @@ def test_the_api_variable_selects_etcds_forms(programs, processes, folder):
     assert run(*remote, "snapshot", "save", folder / "s") == f"Snapshot saved at {folder}/s\n"
     assert "TOTAL KEYS" in run(*base, "--write-out=table", "snapshot", "status", folder / "s")
     run(*base, "--data-dir", folder / "d", "snapshot", "restore", folder / "s", "--initial-cluster-token", "t")
-    assert sorted(os.listdir(folder / "d")) == ["member", "oxetcd"]
+    assert sorted(os.listdir(folder / "d")) == ["member"]
     assert "IS LEARNER" in run(*local, "member", "list", "-w", "table")
     added = run(*remote, "member", "add", "b", "--learner", "--peer-urls", f"https://127.0.0.1:{member.client_port}").split()[1]
     assert f"run: etcdctl member remove {added}" in run("env", "ETCDCTL_API=2", *local[4:], "member", "remove", "b", status=4)

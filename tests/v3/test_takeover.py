@@ -13,7 +13,7 @@ import pytest
 from fixture.gateway import NoAnswer, decode, encode, get_revision
 from fixture.members import Member
 from fixture.processes import TIMEOUT, run, wait_for
-from fixture.switch import EVERYTHING, Writers, hash_files, read_state, remove_ours, wait_until_serving
+from fixture.switch import EVERYTHING, Writers, hash_files, put_back_etcd_files, read_state, remove_ours, wait_until_serving
 
 DATA_ERROR, CONFIGURATION_ERROR = 65, 78
 both_versions = pytest.mark.parametrize("version", ["3.4", "3.5"])
@@ -297,8 +297,14 @@ def test_a_minority_goes_on_only_by_force(start_etcd):
     assert len(member.gateway.call("cluster/member/list")["members"]) == 1
     other = cluster.members[1]
     cluster.start_ours(other)
-    cluster.wait_for_our_log(other, "move 'member' and 'oxetcd' away")
+    cluster.wait_for_our_log(other, "move 'member' away")
     assert "has lost its data" not in cluster.read_our_log(other)
+
+
+def move_etcd_files(source, target):
+    target.mkdir()
+    for name in ("snap", "wal"):
+        (source / name).rename(target / name)
 
 
 def test_later_writes_of_etcd_are_not_dropped_silently(start_etcd):
@@ -329,10 +335,9 @@ def test_later_writes_of_etcd_are_not_dropped_silently(start_etcd):
     assert third.process.wait(TIMEOUT) == DATA_ERROR
     assert "so each has writes that the other may lack" in cluster.read_our_log(third)
 
-    shutil.move(second.directory / "member", second.directory / "member.old")
+    move_etcd_files(second.directory / "member", second.directory / "member/before-switch")
     cluster.switch(second)
     assert second.gateway.list("/") == {"/ours": "1"}
-    shutil.move(second.directory / "member.old", second.directory / "member")
     # Host by host: the first one finds the old cluster, which does not admit it.
     for member, awaited in [(first, "joining the new cluster"), (second, "the new cluster has etcd's data from m1")]:
         member.kill()
@@ -364,10 +369,10 @@ def test_later_members_of_etcd_are_not_dropped_silently(start_etcd):
     added.start()
     wait_until_serving(cluster.members)
     cluster.kill()
-    assert_refused(cluster, old, "etcd has written to", "members", "put back each data directory", "the folder 'member'")
+    assert_refused(cluster, old, "etcd has written to", "members", "put back each data directory", "move the folders snap and wal")
     shutil.rmtree(added.directory)
     kept.rename(added.directory)
-    (old.directory / "member").rename(old.directory / "member.old")
+    move_etcd_files(old.directory / "member", old.directory / "etcd.old")
     cluster.switch(old, added)
     assert added.gateway.list("/") == {"/later": "1"}
 
@@ -397,6 +402,7 @@ def test_a_write_in_place_of_a_discarded_one_is_not_dropped(start_etcd, path, fi
     writer.join()
     cluster.switch(first, leader)
     cluster.go_back(first, second)
+    put_back_etcd_files(leader)
     leader.start()
     first.gateway.call(path, to_request("acknowledged"))
     wait_until_serving(cluster.members)
@@ -445,6 +451,7 @@ def test_five_hosts_never_serve_beside_a_quorum_of_etcd(start_etcd, programs):
     for member in switched:
         wait_for(lambda member=member: member.request("GET", "/health")[0] == 200, "it is healthy again")
     returning.kill()
+    put_back_etcd_files(returning)
     returning.start()
     for member in switched:
         assert not member.gateway.try_call("kv/put", {"key": encode("/ours")}, timeout=1)

@@ -83,7 +83,7 @@ def test_a_later_version_is_refused_before_anything_changes(member, field):
     member.cluster.start_ours(member)
     assert member.process.wait(TIMEOUT) == DATA_ERROR
     assert "'etcdctl downgrade enable 3.7'" in member.cluster.read_our_log(member)
-    assert hash_files(member.directory) == files and not (member.directory / "oxetcd").exists()
+    assert hash_files(member.directory) == files and not (member.directory / "member/oxetcd").exists()
 
 
 def test_an_unsaved_transaction_that_patch_releases_decide_differently_is_an_obstacle(member):
@@ -106,7 +106,7 @@ def test_an_unsaved_transaction_that_patch_releases_decide_differently_is_an_obs
     cluster.start_ours(member)
     assert member.process.wait(TIMEOUT) == DATA_ERROR
     assert obstacle in cluster.read_our_log(member) and "stop it cleanly" in cluster.read_our_log(member)
-    assert not (member.directory / "oxetcd").exists()
+    assert not (member.directory / "member/oxetcd").exists()
     shutil.copy(RECORDED / "3.6-killed/member/snap/db", database)
     cluster.login = ("root", "pw")
     cluster.switch(member)

@@ -62,7 +62,7 @@ pub fn arrange_directory(config: &mut MemberConfig) -> Result<(), Failure> {
     }
 
     if config.data_dir == inner {
-        check_link(&root)?;
+        check_link(config)?;
         if outer.is_dir() && !is_link_to(&outer, INNER_FOLDER) {
             set_aside(&root, &outer, &inner)?;
         }
@@ -79,10 +79,16 @@ pub fn arrange_directory(config: &mut MemberConfig) -> Result<(), Failure> {
 }
 
 /// Fails if `member` is a copy from a time when the keys were outside.
-fn check_link(root: &Path) -> Result<(), Failure> {
-    if !is_link_to(&root.join(INNER_FOLDER), LINK_TO_OUTER) {
+fn check_link(config: &MemberConfig) -> Result<(), Failure> {
+    let (root, link) = (&config.data_root, &config.data_dir);
+    if !is_link_to(link, LINK_TO_OUTER) {
         return Ok(());
     }
+    // An operator who has put etcd's files back, and moved ours away, wants to switch again.
+    if config.etcd_files.is_some() {
+        return fs::remove_file(link).map_err(cannot_move(link));
+    }
+
     Err(Failure::Directory(format!(
         "{root}/member has no keys, because they were in {root}/oxetcd, which is gone. If a restore has replaced them, they \
          are in a folder {root}/{REPLACED_PREFIX}TIME: move it to {root}/{INNER_FOLDER}, in place of that link. To start \

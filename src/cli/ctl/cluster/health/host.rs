@@ -118,7 +118,7 @@ fn check_member_folder() -> Checked {
         "a copy of {root}/member has no keys, because an earlier release has put them beside that folder"
     );
     let advice = format!(
-        "once no script deletes that folder, stop etcd, and run: rm {root}/{INNER_FOLDER} && mv {root}/oxetcd {root}/member"
+        "once no script deletes the folder member, stop etcd, and run: rm {root}/{INNER_FOLDER} && mv {root}/oxetcd {root}/member"
     );
     Some((Level::Warning, text, advice))
 }

@@ -51,8 +51,7 @@ const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
 const REFUSAL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The remedy that gives up the writes of oxetcd.
-const KEEP_ETCD: &str = "To keep etcd's, stop all hosts, and on each move oxetcd's files away, as \"Switching again\" in \
-    /usr/share/doc/oxetcd/docs/migrate/back-to-etcd.md describes";
+const KEEP_ETCD: &str = "To keep etcd's, stop all hosts, and on each move 'member/oxetcd' and 'oxetcd' out of the data directory";
 
 /// The part of this host in a takeover, which may be long over.
 pub struct Takeover {
@@ -431,7 +430,8 @@ fn explain_later_writes(config: &MemberConfig, etcd: &Path) -> Failure {
     let theirs = theirs.display();
     Failure::Directory(format!(
         "etcd has written to {theirs} since oxetcd took its data over into {ours}, so each may have keys, users or members that the \
-         other lacks. {KEEP_ETCD}; to keep oxetcd's, move the folders snap and wal out of {theirs}"
+         other lacks. {KEEP_ETCD}; to keep oxetcd's, stop all hosts, put back each data directory that you moved away to go back \
+         to etcd, and on the other hosts move the folders snap and wal out of {theirs}"
     ))
 }
 
@@ -456,7 +456,7 @@ fn explain_join(failure: &JoinFailure, spec: &MemberSpec) -> String {
         JoinFailure::Refused { by, refusal } if refusal.kind() == RefusalKind::Unproved => {
             format!(
                 "the cluster at {by} has refused: {refusal}. If {name} must be added anew, it joins without the data here: \
-                 before you add it, stop it, move 'member' and 'oxetcd' away from its data directory, and set \
+                 before you add it, stop it, move 'member' away from its data directory, and any folder 'oxetcd' too, and set \
                  initial-cluster-state=existing"
             )
         }

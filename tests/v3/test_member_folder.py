@@ -1,0 +1,250 @@
+"""Scripts that copy, move or delete the folder `member` give etcd's result, or fail. Needs root."""
+
+import os
+import shutil
+import subprocess
+
+import pytest
+from fixture.gateway import encode
+from fixture.processes import TIMEOUT, run, wait_for
+from fixture.switch import put_back_etcd_files
+
+DATA_ERROR = 65
+CHANGES = "mkdir,mkdirat,link,linkat,symlink,symlinkat,rename,renameat,renameat2,unlink,unlinkat,rmdir"
+
+
+@pytest.fixture
+def switched(start_etcd):
+    """A member in which etcd has stored k=old, and oxetcd k=new."""
+    cluster = start_etcd(size=1)
+    (member,) = cluster.members
+    member.gateway.put("k", "old")
+    member.stop()
+    cluster.switch(member)
+    member.gateway.put("k", "new")
+    return cluster, member
+
+
+@pytest.fixture
+def fresh(start_etcd):
+    """A member that has never run etcd, with k=new."""
+    cluster = start_etcd(size=1)
+    (member,) = cluster.members
+    member.stop()
+    shutil.rmtree(member.directory)
+    cluster.switch(member)
+    member.gateway.put("k", "new")
+    return cluster, member
+
+
+@pytest.fixture(params=["switched", "fresh"])
+def any_member(request, version):
+    return request.getfixturevalue(request.param)
+
+
+def read_after_start(cluster, member):
+    cluster.switch(member)
+    keys = member.gateway.list("k")
+    member.stop()
+    return keys.get("k")
+
+
+def start_failing(cluster, member):
+    cluster.start_ours(member)
+    assert member.process.wait(TIMEOUT) == DATA_ERROR
+    return cluster.read_our_log(member).splitlines()[-1]
+
+
+def save_and_restore(programs, member, folder):
+    """Save a snapshot, write k=later, and return a restored folder `member`."""
+    run(programs / "etcdctl", "v3", "--endpoints", member.url, "snapshot", "save", folder / "backup")
+    member.gateway.put("k", "later")
+    member.stop()
+    run(programs / "etcdutl", "snapshot", "restore", folder / "backup", "--data-dir", folder / "restored")
+    return folder / "restored/member"
+
+
+def to_flat_layout(directory):
+    """Put the files where 0.9.0 has those of a member that never ran etcd."""
+    own = (directory / "member/oxetcd").rename(directory.with_name("flat"))
+    shutil.rmtree(directory)
+    own.rename(directory)
+    (directory / "defaults").unlink()
+
+
+def to_outer_layout(member):
+    """Put the files where 0.9.0 has them after a switch."""
+    put_back_etcd_files(member)
+    (member.directory / "oxetcd").unlink()
+    (member.directory / "member/oxetcd").rename(member.directory / "oxetcd")
+
+
+def test_an_archive_of_member_has_the_present_keys(any_member, folder):
+    cluster, member = any_member
+    member.stop()
+    run("tar", "czf", folder / "night.tgz", "-C", member.directory, "member")
+    shutil.rmtree(member.directory)
+    member.directory.mkdir()
+    run("tar", "xzf", folder / "night.tgz", "-C", member.directory)
+    assert read_after_start(cluster, member) == "new"
+
+
+def test_a_copy_of_etcds_database_fails(any_member, folder):
+    _, member = any_member
+    run("cp", member.directory / "member/snap/db", folder / "night.db", status=1)
+
+
+@pytest.mark.parametrize("version", ["3.4", "3.5"])
+def test_etcd_does_not_start_on_the_directory(any_member):
+    cluster, member = any_member
+    member.stop()
+    member.start()
+    assert member.process.wait(TIMEOUT) != 0
+    assert read_after_start(cluster, member) == "new"
+
+
+def test_etcd_3_7_does_not_start_on_the_directory(any_member, upstream37):
+    cluster, member = any_member
+    member.stop()
+    assert subprocess.run([upstream37 / "etcd", *cluster.to_options(member)], capture_output=True, timeout=TIMEOUT, check=False).returncode
+    assert read_after_start(cluster, member) == "new"
+
+
+def test_a_restore_can_be_taken_back(any_member, programs, folder):
+    cluster, member = any_member
+    restored, data = save_and_restore(programs, member, folder), member.directory / "member"
+    kept = data.rename(member.directory / "member.bak")
+    restored.rename(data)
+    assert read_after_start(cluster, member) == "new"
+
+    shutil.rmtree(data)
+    kept.rename(data)
+    assert read_after_start(cluster, member) == "later"
+
+
+@pytest.mark.parametrize("is_flat", [False, True])
+def test_a_wipe_after_a_restore_leaves_no_key(fresh, programs, folder, is_flat):
+    cluster, member = fresh
+    restored, data = save_and_restore(programs, member, folder), member.directory / "member"
+    if is_flat:
+        to_flat_layout(member.directory)
+    run("rm", "-r", data)
+    restored.rename(data)
+    assert read_after_start(cluster, member) == "new"
+
+    shutil.rmtree(data)
+    assert read_after_start(cluster, member) is None
+
+
+def test_a_restore_needs_only_member_to_be_deleted(any_member, programs, folder):
+    cluster, member = any_member
+    save_and_restore(programs, member, folder)
+    shutil.rmtree(member.directory / "member")
+    run(programs / "etcdutl", "snapshot", "restore", folder / "backup", "--data-dir", member.directory)
+    assert read_after_start(cluster, member) == "new"
+
+
+def test_a_replaced_member_joins(start_etcd):
+    cluster = start_etcd()
+    first, _, replaced = cluster.members
+    first.gateway.put("k", "old")
+    cluster.kill()
+    cluster.switch(*cluster.members)
+
+    def change(path, message):
+        wait_for(lambda: first.gateway.try_call(f"cluster/member/{path}", message), f"member {path} is accepted")
+
+    change("remove", {"ID": replaced.gateway.call("maintenance/status")["header"]["member_id"]})
+    replaced.kill()
+    shutil.rmtree(replaced.directory / "member")
+    change("add", {"peerURLs": [f"http://{replaced.peer_address}"]})
+    replaced.options = ["--initial-cluster-state", "existing"]
+    assert read_after_start(cluster, replaced) == "old"
+
+
+def test_deleting_member_keeps_the_keys_of_a_switch_by_0_9_0(switched):
+    cluster, member = switched
+    member.stop()
+    to_outer_layout(member)
+    for _ in range(2):
+        assert read_after_start(cluster, member) == "new"
+        assert not (member.directory / "member/snap/db").exists()
+        run("sh", "-c", 'rm -r "$1"/member/* "$1"/member/', "sh", member.directory)
+    assert read_after_start(cluster, member) == "new"
+
+    # The manual's way to end that exception.
+    (member.directory / "member/oxetcd").unlink()
+    run("mv", member.directory / "oxetcd", member.directory / "member")
+    assert read_after_start(cluster, member) == "new"
+    shutil.rmtree(member.directory / "member")
+    assert read_after_start(cluster, member) is None
+
+
+def test_taking_a_restore_back_after_a_switch_by_0_9_0_names_the_keys(switched, programs, folder):
+    cluster, member = switched
+    restored, data = save_and_restore(programs, member, folder), member.directory / "member"
+    to_outer_layout(member)
+    assert read_after_start(cluster, member) == "later"
+    kept = data.rename(member.directory / "member.bak")
+    restored.rename(data)
+    assert read_after_start(cluster, member) == "new"
+
+    shutil.rmtree(data)
+    kept.rename(data)
+    assert "oxetcd.before-TIME: move it to" in start_failing(cluster, member)
+    (data / "oxetcd").unlink()
+    next(member.directory.glob("oxetcd.before-*")).rename(data / "oxetcd")
+    assert read_after_start(cluster, member) == "later"
+
+
+@pytest.mark.parametrize("layout", ["flat", "switched", "restored"])
+def test_a_kill_at_any_step_of_the_migration_loses_nothing(request, version, folder, layout):
+    cluster, member = request.getfixturevalue("fresh" if layout == "flat" else "switched")
+    member.stop()
+    if layout == "flat":
+        to_flat_layout(member.directory)
+    else:
+        to_outer_layout(member)
+    if layout == "restored":
+        shutil.rmtree(member.directory / "member")
+        (member.directory / "oxetcd/takeover").unlink()
+    original = member.directory.rename(folder / "original")
+
+    def is_killed(call, count):
+        """Start on the original directory, and kill the main thread as it begins that call for the Nth time."""
+        shutil.rmtree(member.directory, ignore_errors=True)
+        shutil.copytree(original, member.directory)
+        inject = ["-e", f"trace={call}", "-e", f"inject={call}:signal=KILL:when={count}"]
+        cluster.start_ours(member, wrapper=["strace", "-D", "-qq", "-o", os.devnull, *inject])
+        wait_for(lambda: not member.is_running() or member.gateway.try_call("kv/range", {"key": encode("k")}), "it serves or ends")
+        has_ended = not member.is_running()
+        member.kill()
+        return has_ended
+
+    kills = 0
+    for call in (f"?{name}" for name in CHANGES.split(",")):
+        count = 1
+        while is_killed(call, count):
+            assert read_after_start(cluster, member) == "new", (call, count)
+            assert not (member.directory / "member/snap/db").exists()
+            assert not list(member.directory.glob("oxetcd.before-*/member.copy")) or call.startswith(("?unlink", "?rmdir"))
+            kills, count = kills + 1, count + 1
+    assert kills >= 4
+
+
+def test_a_log_on_another_disk_keeps_the_files_in_place(fresh, folder):
+    cluster, member = fresh
+    member.stop()
+    to_flat_layout(member.directory)
+    (member.directory / "wal").symlink_to((member.directory / "wal").rename(folder / "disk"))
+    assert read_after_start(cluster, member) == "new"
+    assert (member.directory / "member").is_file() and "a copy of that folder has none" in cluster.read_our_log(member)
+
+
+def test_root_takes_over_its_own_files_in_a_directory_of_another_user(start_etcd):
+    cluster = start_etcd(size=1)
+    (member,) = cluster.members
+    member.gateway.put("k", "old")
+    member.stop()
+    shutil.chown(member.directory, "nobody")
+    assert read_after_start(cluster, member) == "old"

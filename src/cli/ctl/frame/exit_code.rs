@@ -63,6 +63,11 @@ impl Exit {
         matches!(code, Some(RAFT_INTERNAL | LEADER_ELECTION))
     }
 
+    /// Returns whether the command has ended because it found no member.
+    pub(crate) fn is_unreachable(&self) -> bool {
+        self.code == UNREACHABLE
+    }
+
     /// Returns whether the error is a response of the v2 keys API.
     pub(crate) fn is_of_v2_api(&self) -> bool {
         self.api.is_some()

@@ -31,8 +31,13 @@ pub(crate) fn run_if_only_v3(
     attempt: Attempt,
     exit: Exit,
 ) -> Result<(), Exit> {
-    let only_reads = matches!(matches.subcommand_name(), Some("get" | "watch"));
-    if attempt == Attempt::Failed && (!only_reads || exit.is_of_v2_api()) {
+    let can_repeat = match matches.subcommand_name() {
+        Some("get" | "watch") => !exit.is_of_v2_api(),
+        // It has read its input.
+        Some("txn") => false,
+        Some(_) | None => exit.is_unreachable(),
+    };
+    if attempt == Attempt::Failed && !can_repeat {
         return Err(exit);
     }
 

@@ -76,6 +76,7 @@ impl BootDocument {
             sections: Sections::from_names(["coreos"]).ok()?,
             host,
             addresses,
+            is_at_boot: true,
             ..Context::default()
         };
         prepare_with(

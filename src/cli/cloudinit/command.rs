@@ -472,6 +472,7 @@ impl Options {
             environment: self
                 .write_environment
                 .then(|| host.text(ENVIRONMENT).unwrap_or_default()),
+            is_at_boot: self.wait,
         }
     }
 

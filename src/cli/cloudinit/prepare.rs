@@ -38,6 +38,8 @@ pub struct Context {
     /// The current content of `/etc/environment`, or `None` if the host's addresses should not be
     /// exported to that file.
     pub environment: Option<String>,
+    /// Whether this is the run at boot, during which nobody can correct the document.
+    pub is_at_boot: bool,
 }
 
 /// The result of parsing and validating a cloud-config: a plan to apply, or nothing to do.
@@ -171,6 +173,12 @@ pub(super) fn prepare_with(
     let mut footprint = Footprint::from_files(&merged.document, &context.sections, origins);
     let extended = existing_files::resolve(&mut merged.document, inspect, report);
     document::secured_files::check_written(&merged.document, read_file, report);
+    let may_have_run = |document: &Document| {
+        document.etcd.is_worker() || document::secured_files::has_data(document, read_file)
+    };
+    if context.is_at_boot && may_have_run(&merged.document) {
+        check::skip_refused_options(&mut merged.document, &context.host, report);
+    }
     let mut wanted = check::announcements(&merged.document, report);
     if merged.document.ignored.announcements && wanted.as_ref().is_some_and(Vec::is_empty) {
         wanted = None;

@@ -25,6 +25,7 @@ pub(crate) use hooks::HookChanges;
 pub(crate) use units::{Unit, Verb};
 pub(super) use user_forms::drop_faulty_forms;
 pub(crate) use users::{KeyHolder, User};
+pub(super) use variables::skip_refused_options;
 
 use oxetcd_base::yaml::report::Report;
 

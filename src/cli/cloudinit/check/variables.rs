@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use oxetcd_base::cluster::peer_address;
-use oxetcd_base::yaml::report::{Report, quoted};
+use oxetcd_base::yaml::report::{Position, Report, quoted};
 use oxetcd_hookfile::reboot_window::{
     InvalidWindow, LENGTH_VARIABLE, RebootWindow, START_VARIABLE,
 };
 use oxetcd_system::config::sources::credentials::PEER_SECRET;
+use oxetcd_system::config::sources::protection;
+use oxetcd_system::config::table::{etcd2, etcd3};
 use oxetcd_system::config::validate::invalid_variables::find_invalid_variables;
 use oxetcd_system::host::systemd::sandbox;
 
@@ -107,20 +109,67 @@ fn note_missing_join_auth(document: &Document, report: &mut Report) {
     }
 }
 
-/// Reports the option values that would prevent etcd from starting, with the messages that the
-/// daemon would print. Leaves the values unchanged.
-fn check_etcd(document: &Document, host: &HostState, report: &mut Report) {
-    let etcd = &document.etcd;
-    let lookup = |name: &str| etcd.get(name).map(String::from);
+/// Returns the daemon's errors for the document's options and credentials, each with its position.
+fn list_refusals(document: &Document, host: &HostState) -> Vec<(Position, String)> {
+    let lookup = |name: &str| document.etcd.get(name).map(String::from);
     let has_credential = |name: &str| {
         let written = document.list_paths().map(|path| &path.value);
         let mut paths = written.chain(&host.credentials);
         paths.any(|path| path.strip_prefix(CREDENTIAL_STORE) == Some(name))
+            || document.find_used_credential(name).is_some()
     };
-    for (name, error) in find_invalid_variables(lookup, has_credential) {
-        if let Some(variable) = etcd.values.get(&name) {
-            report.no_start(variable.position, error);
+    let find_position = |name: &str| match document.etcd.values.get(name) {
+        Some(variable) => Some(variable.position),
+        None => document.find_used_credential(name),
+    };
+
+    let refusals = find_invalid_variables(lookup, has_credential).into_iter();
+    refusals
+        .filter_map(|(name, error)| Some((find_position(&name)?, error)))
+        .collect()
+}
+
+/// Removes each option of etcd 3 that would keep the daemon from starting, if release 0.9.0 ignored it. A host that
+/// has run with such a document must start after an upgrade too.
+pub(crate) fn skip_refused_options(document: &mut Document, host: &HostState, report: &mut Report) {
+    let values = &mut document.etcd.values;
+    let candidates = values.extract_if(.., |name, variable| was_ignored(name, &variable.value));
+    let candidates = Vec::from_iter(candidates);
+    if candidates.is_empty() {
+        return;
+    }
+
+    // Add the options back one by one, because the daemon may blame a conflict on the other option.
+    let accepted = list_refusals(document, host);
+    for (name, variable) in candidates {
+        let position = variable.position;
+        document.etcd.values.insert(name.clone(), variable);
+
+        let mut refusals = list_refusals(document, host).into_iter();
+        if let Some((_, error)) = refusals.find(|refusal| !accepted.contains(refusal)) {
+            document.etcd.values.remove(&name);
+            let message = format!("{name} is left out, so that etcd starts: {error}");
+            report.warning(position, message);
         }
+    }
+}
+
+/// Returns whether release 0.9.0 only warned about this variable's key. It knew the options of etcd 2, and refused
+/// those that ask for protection.
+fn was_ignored(variable: &str, value: &str) -> bool {
+    let key = variable.trim_prefix("ETCD_").to_ascii_lowercase();
+    etcd3::list_unshared().any(|option| option.variable() == variable)
+        && etcd2::find(&key).is_none()
+        && !protection::is_security_key(&key)
+        && protection::describe(&key, value).is_none()
+}
+
+/// Reports the option values that would prevent etcd from starting, with the messages that the
+/// daemon would print. Leaves the values unchanged.
+fn check_etcd(document: &Document, host: &HostState, report: &mut Report) {
+    let etcd = &document.etcd;
+    for (position, error) in list_refusals(document, host) {
+        report.no_start(position, error);
     }
     note_missing_join_auth(document, report);
 
@@ -217,8 +266,6 @@ pub(super) fn checked(
 
 #[cfg(test)]
 mod tests {
-    use oxetcd_base::yaml::report::Position;
-
     use super::*;
     use crate::document::Variable;
 

@@ -8,7 +8,7 @@ use serde_json::{Value as Json, json};
 use oxetcd_base::cluster::join_token::JoinToken;
 use oxetcd_base::cluster::secret::Secret;
 use oxetcd_base::yaml::node::{Entry, Located, Value};
-use oxetcd_base::yaml::report::Report;
+use oxetcd_base::yaml::report::{Position, Report};
 use oxetcd_system::config::roles;
 use oxetcd_system::config::sources::credentials::{JOIN_TOKEN, PEER_SECRET, ROLES};
 
@@ -104,21 +104,33 @@ pub(super) fn check(document: &Document, report: &mut Report) {
     warn_if_unused(document, report);
 }
 
+/// The credentials that need an option, with its variable and the warning if it is missing.
+const NEEDS: [(&str, &str, &str); 2] = [
+    (
+        ROLES,
+        "ETCD_TLS",
+        "coreos.etcd-roles needs tls: managed in coreos.etcd",
+    ),
+    (
+        JOIN_TOKEN,
+        "ETCD_PROXY",
+        "coreos.etcd.join-token is for workers, and needs proxy: on",
+    ),
+];
+
+impl Document {
+    /// Returns the position of a credential, if the document sets both it and the option that it needs.
+    pub(crate) fn find_used_credential(&self, name: &str) -> Option<Position> {
+        let (_, variable, _) = NEEDS.iter().find(|(credential, ..)| *credential == name)?;
+        self.etcd.get(variable)?;
+        Some(self.credentials.get(name)?.position)
+    }
+}
+
 /// Warns about a credential whose required option is missing, such as `join-token` without `proxy`.
 /// This is only a warning, because the OS image may set that option.
 fn warn_if_unused(document: &Document, report: &mut Report) {
-    for (credential, variable, message) in [
-        (
-            ROLES,
-            "ETCD_TLS",
-            "coreos.etcd-roles needs tls: managed in coreos.etcd",
-        ),
-        (
-            JOIN_TOKEN,
-            "ETCD_PROXY",
-            "coreos.etcd.join-token is for workers, and needs proxy: on",
-        ),
-    ] {
+    for (credential, variable, message) in NEEDS {
         if let Some(given) = document.credentials.get(credential)
             && !document.etcd.values.contains_key(variable)
         {

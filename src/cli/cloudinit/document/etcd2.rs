@@ -175,8 +175,7 @@ fn report_refused(values: &Values, report: &mut Report) {
         report.error(position, message);
     }
     if let Some(position) = given("force_new_cluster", "false") {
-        let message =
-            "force-new-cluster would found a cluster at every start; run etcd with it once by hand";
+        let message = "force-new-cluster is meant for a single start of one member; run etcd with it once by hand";
         report.error(position, message);
     }
 }

@@ -73,7 +73,9 @@ fn describe_etcd() -> Value {
         let mut property = match option.kind {
             Kind::Text => describe(Shape::Text),
             Kind::List => json!({"anyOf": [describe(Shape::Text), describe(Shape::Texts)]}),
-            Kind::Bool => json!({"anyOf": [describe(Shape::Switch), {"enum": [0, 1]}]}),
+            Kind::Bool | Kind::Switch => {
+                json!({"anyOf": [describe(Shape::Switch), {"enum": [0, 1]}]})
+            }
             Kind::Integer | Kind::Seconds | Kind::Milliseconds => {
                 json!({"type": ["number", "string"], "pattern": "^[-+.0-9]"})
             }

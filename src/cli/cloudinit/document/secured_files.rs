@@ -55,15 +55,11 @@ pub(crate) fn check_written(
     report: &mut Report,
 ) {
     let exists = |path: &str| read_file(path).is_some();
-    let data = document.etcd.get("ETCD_DATA_DIR").unwrap_or(UNIT_DATA_DIR);
-    let mut folders = [INNER_FOLDER, OWN_FOLDER, STAGED_FOLDER].into_iter();
-    let has_data = exists(&format!("{data}/member"))
-        || folders.any(|folder| exists(&format!("{data}/{folder}/member")));
 
     // Look for missing credential files only on a booted host. During validation or an image build,
     // cloud-init has not written them yet.
     let is_booted = exists(DOCUMENT) || exists("/var/lib/cloud/instance/user-data.txt");
-    if has_data || document.etcd.is_worker() || !is_booted {
+    if has_data(document, read_file) || document.etcd.is_worker() || !is_booted {
         return;
     }
 
@@ -86,6 +82,14 @@ pub(crate) fn check_written(
             report.error(*position, message);
         }
     }
+}
+
+/// Returns whether the data directory of the document has a member of oxetcd.
+pub(crate) fn has_data(document: &Document, read_file: &dyn Fn(&str) -> Option<String>) -> bool {
+    let data = document.etcd.get("ETCD_DATA_DIR").unwrap_or(UNIT_DATA_DIR);
+    let has_member = |folder: &str| read_file(&format!("{folder}/member")).is_some();
+    let mut folders = [INNER_FOLDER, OWN_FOLDER, STAGED_FOLDER].into_iter();
+    has_member(data) || folders.any(|folder| has_member(&format!("{data}/{folder}")))
 }
 
 /// Returns the destination path of each `write_files` item.

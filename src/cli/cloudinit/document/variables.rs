@@ -40,6 +40,8 @@ pub(super) enum Kind {
     /// A string, or a list of strings that is joined with commas.
     List,
     Bool,
+    /// A switch of etcd 3. The daemon judges a value that YAML does not take for a boolean.
+    Switch,
     Integer,
     /// A number of seconds, possibly with a fraction, or a duration with a unit.
     Seconds,
@@ -55,6 +57,8 @@ pub(super) struct EtcdOption {
     pub(super) help: &'static str,
     /// Whether the daemon accepts this option but ignores it.
     ignored: bool,
+    /// Whether the option is meant for a single start. The daemon's own form of such an option has no variable.
+    is_one_time: bool,
 }
 
 /// The options that etcd 0.4 renamed, as (old name, new name).
@@ -144,43 +148,45 @@ pub(super) fn etcd(
         if has_key(SECRETS, &entry.name) {
             credentials::read_secret(&entry, credentials, report);
         } else if let Some(option) = options.iter().find(|option| option.key == entry.name) {
-            if option.ignored {
-                let message = format!("{} is accepted but has no effect", entry.name);
-                report.note(entry.position, message);
-            }
-
-            if option.key == "discovery_password" {
-                let message = format!(
-                    "coreos.etcd.{} has no effect, and all users could read it in the drop-in; remove it",
-                    entry.written
-                );
-                report.error(entry.position, message);
-                continue;
-            }
-
-            let text = entry.value.scalar().unwrap_or_default();
-            if let Some(kind) = protection::find_secret(&option.variable, text) {
-                let message = format!(
-                    "coreos.etcd.{} is {kind}, which all users could read in the drop-in; use the key join-token or secret",
-                    entry.written
-                );
-                report.error(entry.position, message);
-                continue;
-            }
-
-            let value = value(&entry, "coreos.etcd", option.kind, report);
-            if option.key == "force_new_cluster" && value.as_deref() == Some("true") {
-                let message = format!(
-                    "{} would drop the other members at every start; start etcd once with -force-new-cluster",
-                    entry.written
-                );
-                report.warning(entry.position, message);
-            }
+            let value = read_option(&entry, option, report);
             variables.set(&option.variable, value, entry.position);
         } else {
             refuse_unknown(&entry, "coreos.etcd", &names, report);
         }
     }
+}
+
+/// Returns the value for the variable of an option, or `None` if the drop-in must not have it.
+fn read_option(entry: &Entry<'_>, option: &EtcdOption, report: &mut Report) -> Option<String> {
+    let key = entry.written;
+    let text = entry.value.scalar().unwrap_or_default();
+    if let Some(kind) = protection::find_secret(&option.variable, text) {
+        let problem =
+            format!("coreos.etcd.{key} is {kind}, which all users could read in the drop-in");
+        if option.ignored {
+            let message = format!("{problem}; left out, because the option has no effect");
+            report.warning(entry.position, message);
+        } else {
+            let message = format!("{problem}; use the key join-token or secret");
+            report.error(entry.position, message);
+        }
+        return None;
+    }
+
+    if option.ignored {
+        let message = format!("{} is accepted but has no effect", entry.name);
+        report.note(entry.position, message);
+    }
+
+    let value = value(entry, "coreos.etcd", option.kind, report)?;
+    if option.is_one_time && !protection::is_off(&value) {
+        let message = format!(
+            "{key} is meant for a single start of one member, but each host with this document would get it; \
+             remove it, and pass the flag to that member by hand"
+        );
+        report.warning(entry.position, message);
+    }
+    Some(value)
 }
 
 /// Reports an unknown etcd option in the cloud-config section named `section`. Reports an error
@@ -335,18 +341,22 @@ pub(super) fn etcd_options() -> Vec<EtcdOption> {
             kind: kind(option),
             help: option.help,
             ignored: option.section == Section::Ignored,
+            is_one_time: false,
         })
     };
     let of_etcd3 = etcd3::list_unshared().map(|option| EtcdOption {
         key: option.name.replace('-', "_"),
         variable: option.variable(),
         kind: if option.form == Form::Switch {
-            Kind::Bool
+            Kind::Switch
         } else {
             Kind::List
         },
         help: option.describe(),
         ignored: option.is_ignored(),
+        is_one_time: ETCD_OPTIONS
+            .iter()
+            .any(|own| own.name() == option.name && own.variables.is_empty()),
     });
     ETCD_OPTIONS
         .iter()
@@ -397,6 +407,7 @@ pub(super) fn value(
     let plain = entry.value.plain().is_some();
     let (value, expected) = match kind {
         Kind::Text | Kind::List => return Some(text),
+        Kind::Switch => return Some(to_bool(&text).unwrap_or(text)),
         Kind::Bool => (to_bool(&text), "true or false"),
         Kind::Seconds | Kind::Milliseconds if oxetcd_base::util::duration::parse(&text).is_ok() => {
             return Some(text);

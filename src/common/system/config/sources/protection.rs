@@ -234,6 +234,14 @@ pub fn find_secret(variable: &str, value: &str) -> Option<&'static str> {
     if JoinToken::resembles(value) {
         return Some("a join token");
     }
+
+    // etcd's options for a user also take `USER:PASSWORD`.
+    let has_password = variable.ends_with("_PASSWORD") && !value.is_empty()
+        || variable.ends_with("_USER") && value.contains(':');
+    if has_password {
+        return Some("a password");
+    }
+
     let is_secret = variable.ends_with("_FILE")
         && (Secret::parse_list(value).is_ok() || has_private_key(value.as_bytes()));
     (is_secret && !Path::new(value).exists()).then_some("a secret")

@@ -2,20 +2,20 @@
 
 use std::ffi::OsString;
 
-use super::Merged;
-use super::etcd3::{Translation, parse_initial_cluster};
+use super::etcd3::parse_initial_cluster;
+use crate::config::action::translate;
 use crate::config::errors::ConfigError;
 use crate::config::origin::Source;
 use crate::config::sources::layer::Layer;
 use crate::config::sources::{Dialect, credentials, env};
-use crate::config::table::{ETCD_OPTIONS, OptionId};
+use crate::config::table::OptionId;
 
 /// Stands for the host name, which is not known here.
 const HOSTNAME: &str = "host";
 
-/// The names of the variables with which a member would not start, each with the error message. Files are not
-/// read, since they may not exist yet. `lookup` returns the value of a variable, and `has_credential` tells whether
-/// the member will get the credential of that name.
+/// Returns the names of the variables and credentials with which a member would not start, each with the daemon's
+/// message. Files are not read, since they may not exist yet. `lookup` returns the value of a variable, and
+/// `has_credential` tells whether the member will get the credential of that name.
 pub fn find_invalid_variables(
     lookup: impl Fn(&str) -> Option<String>,
     has_credential: impl Fn(&str) -> bool,
@@ -28,14 +28,32 @@ pub fn find_invalid_variables(
     layer.extend_below(credentials::predict(has_credential, |id| {
         layer.find(id).is_some()
     }));
+    replace_peer_lists(&mut layer);
 
-    // Only the host itself can read a file of peers, and find its own entry in a static list.
-    let is_static = layer
-        .get_etcd("initial-cluster", parse_initial_cluster)
-        .is_ok_and(|list| list.is_some());
+    // Validation stops at the first error: remove its cause and validate the rest.
+    while let Err(error) = validate(&layer) {
+        let Some(cause) = find_cause(&layer, &error) else {
+            break;
+        };
+        if !layer.remove_source(&cause) {
+            break;
+        }
+        if let Source::Variable(name) | Source::Credential(name) = cause {
+            found.push((name, error.to_string()));
+        }
+    }
+    found
+}
+
+/// Replaces the lists of peers that only the host itself can check: a file, and a static list in which it must find
+/// its own entry.
+fn replace_peer_lists(layer: &mut Layer) {
+    let list = layer.get_etcd("initial-cluster", parse_initial_cluster);
+    let is_static = matches!(list, Ok(Some(_))) && !layer.has_value(OptionId::Discovery);
     if is_static {
         layer.remove_etcd(&Source::Variable(String::from("ETCD_INITIAL_CLUSTER")));
     }
+
     let has_list = is_static || layer.find(OptionId::PeersFile).is_some();
     if has_list && layer.find(OptionId::Peers).is_none() {
         layer.set(
@@ -45,51 +63,29 @@ pub fn find_invalid_variables(
         );
     }
     layer.remove(OptionId::PeersFile);
-
-    // Validation stops at the first error: remove its cause and validate the rest.
-    while let Err(error) = validate(&layer) {
-        if let ConfigError::Invalid { source, .. } = &error
-            && layer.remove_etcd(source)
-        {
-            found.push((source.to_string(), error.to_string()));
-            continue;
-        }
-        let Some(key) = find_cause(&layer, &error) else {
-            break;
-        };
-        if let Some((Source::Variable(variable), _)) = layer.find(key) {
-            found.push((variable.clone(), error.to_string()));
-        }
-        layer.remove(key);
-    }
-    found
 }
 
 fn validate(layer: &Layer) -> Result<(), ConfigError> {
-    let translation = Translation::new(layer.clone(), Some(HOSTNAME))?;
-    let merged = Merged::new(ETCD_OPTIONS, [translation.layer.clone()]);
-    translation
-        .complete(&mut merged.validate(Some(HOSTNAME))?)
-        .map(drop)
+    let layers = [layer.clone(), Layer::default()];
+    translate(layers, &env::Variables::new(), Some(HOSTNAME)).map(drop)
 }
 
-/// The option that causes an error. A default is valid by itself, so if the error is about a default, the cause
-/// is the option without which the error does not occur.
-fn find_cause(layer: &Layer, error: &ConfigError) -> Option<OptionId> {
+/// Returns the source of the option that causes an error. A default is valid by itself, so if the error is about a
+/// default, the cause is the option without which the error does not occur.
+fn find_cause(layer: &Layer, error: &ConfigError) -> Option<Source> {
     let ConfigError::Invalid { source, .. } = error else {
         return None;
     };
-    let mut keys = layer.keys();
-    match source {
-        Source::Default(_) => keys.find(|key| {
-            let mut without = layer.clone();
-            without.remove(*key);
-            validate(&without).err().as_ref() != Some(error)
-        }),
-        Source::Flag(_) | Source::Variable(_) | Source::Credential(_) | Source::File { .. } => {
-            keys.find(|key| layer.find(*key).is_some_and(|(origin, _)| origin == source))
-        }
+    if !matches!(source, Source::Default(_)) {
+        return Some(source.clone());
     }
+
+    let is_cause = |source: &&Source| {
+        let mut without = layer.clone();
+        without.remove_source(source);
+        validate(&without).err().as_ref() != Some(error)
+    };
+    layer.sources().find(is_cause).cloned()
 }
 
 #[cfg(test)]

@@ -153,7 +153,7 @@ def test_a_converted_hook_watches_only_the_keys_of_its_resource(checkout, keys, 
     checkout.save("t", '{{range lsdir "/s"}}{{.}} {{end}}{{range getvs "/s/*/a"}}{{.}}{{end}}')
     resource = checkout.save("r.toml", f"[template]\nsrc = 't'\ndest = '/x'\nkeys = {keys}\n")
 
-    hook = run(*checkout.etcdctl, "hook", "convert", "--templates", checkout.folder, resource)
+    hook = run(*checkout.etcdctl, "hook", "convert", "--api", "v2", "--templates", checkout.folder, resource)
     assert hook.startswith(f"key: {watched}\n")
 
     checkout.save("hooks.d/x.yaml", hook)

@@ -727,7 +727,7 @@ case_readme() {
   printf '[template]\nsrc = "nginx.tmpl"\ndest = "/run/nginx.conf"\nkeys = ["/services"]\n' \
     >"$(host_disk h2)/etc/confd/conf.d/nginx.toml"
   echo 'server {{getv "/services"}};' >"$(host_disk h2)/etc/confd/templates/nginx.tmpl"
-  host_run h2 "set -e; $(guide_text from-confd/convert); $(guide_text from-confd/compare)" | grep -qx '+server 1;'
+  host_run h2 "set -e; $(guide_text from-confd/convert 'api v3=api v2'); $(guide_text from-confd/compare)" | grep -qx '+server 1;'
 
   # The section on cloud-config, with an equivalent document.
   cat >"$(host_disk h2)/root/user-data.yaml" <<END

@@ -18,7 +18,7 @@ fn convert(site: &Site, name: &str, resource: &str, template: &str) -> Ran {
         ),
     );
     site.write("t", template);
-    let ran = site.shell("etcdctl hook convert --templates . r.toml");
+    let ran = site.shell("etcdctl hook convert --api v2 --templates . r.toml");
     site.write(
         &format!("hooks.d/{name}.yaml"),
         &format!("{}environment: {{EMPTY: ''}}\n", ran.out),
@@ -203,14 +203,19 @@ fn a_resource_gets_the_settings_of_its_installation() {
     };
 
     for (settings, flags, start, has_command) in [
-        ("", "", "key: /test/up\n", true),
-        ("Prefix = 'prod'", "", "key: /prod/up\n", true),
-        ("prefix = '/prod'", "--prefix /own", "key: /own/up\n", true),
+        ("", "--api v2", "key: /test/up\n", true),
+        ("Prefix = 'prod'", "--api v2", "key: /prod/up\n", true),
+        (
+            "prefix = '/prod'",
+            "--api v2 --prefix /own",
+            "key: /own/up\n",
+            true,
+        ),
         ("backend = 'etcdv3'", "", "api: v3\nkey: /test/up\n", true),
         ("backend = 'consul'", "--api v3", "api: v3\n", true),
-        ("", "--prefix /own", "key: /own/up\n", true),
-        ("sync-only = true", "", "key: /test/up\n", false),
-        ("sync_only = true", "", "key: /test/up\n", false),
+        ("", "--api v2 --prefix /own", "key: /own/up\n", true),
+        ("sync-only = true", "--api v2", "key: /test/up\n", false),
+        ("sync_only = true", "--api v2", "key: /test/up\n", false),
     ] {
         write_installation(&site, settings);
         let ran = convert(flags);
@@ -218,18 +223,76 @@ fn a_resource_gets_the_settings_of_its_installation() {
         assert_eq!(ran.out.contains("\ncommand:"), has_command, "{ran:?}");
     }
 
-    for (settings, status, remark) in [
-        ("backend = 'consul'", 0, "confd.toml: note"),
-        ("prefix = 1", 1, "confd.toml: error"),
+    // The fork has no `backend` in this file, and its backend `etcd` reads v3 keys.
+    for (settings, error) in [
+        ("", "--api v2 or --api v3"),
+        ("backend = 'etcd'", "--api v2 or --api v3"),
+        ("backend = 'consul'", "hooks read only etcd"),
+        ("prefix = 1", "`prefix` must be a string"),
     ] {
         write_installation(&site, settings);
-        let ran = convert("");
+        for ran in [
+            convert(""),
+            site.shell("etcdctl hook convert confd --to new"),
+        ] {
+            assert!(ran.code == Some(1) && ran.out.is_empty(), "{ran:?}");
+            assert!(ran.err.contains(error), "{ran:?}");
+        }
+    }
+}
+
+#[test]
+fn two_prefixes_need_the_flag() {
+    let site = Site::new(&[]);
+    write_installation(&site, "backend = 'etcdv3'");
+    site.write("confd/confd.toml", "backend = 'etcdv3'\nprefix = '/prod'");
+    let convert = |flags: &str| {
+        site.shell(&format!(
+            "etcdctl hook convert confd/conf.d/web/up.toml {flags}"
+        ))
+    };
+
+    let ran = convert("");
+    assert!(
+        ran.code == Some(1) && ran.err.contains("reads /prod/test;"),
+        "{ran:?}"
+    );
+
+    for (prefix, drops_own) in [("/prod/test", false), ("/prod", true)] {
+        let ran = convert(&format!("--prefix {prefix}"));
+        let start = format!("api: v3\nkey: {prefix}/up\n");
         assert!(
-            ran.code == Some(status) && ran.out.is_empty() == (status == 1),
+            ran.code == Some(0) && ran.out.starts_with(&start),
             "{ran:?}"
         );
-        assert!(ran.err.contains(remark), "{ran:?}");
+        assert_eq!(ran.err.contains("prefix /test"), drops_own, "{ran:?}");
     }
+}
+
+/// The expected texts are those of `abtreece/confd` at commit cbc0facf, which gives `[3 2 1]` for the last template.
+#[test]
+fn a_template_on_v3_keys_gives_the_bytes_of_the_fork_or_fails() {
+    let site = Site::new(&[]);
+    site.shell("for key in /a/both /a/both/kid /a/both/sub/x; do etcdctl v3 put $key v; done");
+    let resource = format!(
+        "template = {{src = 't', dest = {:?}, keys = ['/a']}}",
+        site.path("h")
+    );
+    site.write("r.toml", &resource);
+    let render = |template: &str| {
+        site.write("t", template);
+        site.ctl("hook convert --api v3 --templates . r.toml >hooks.d/h.yaml");
+        site.shell("etcdctl hook run --once --dir hooks.d")
+    };
+
+    let ran = render("{{ls `/a/both`}}{{lsdir `/a/both`}}{{seq 1 3}}");
+    assert!(ran.out.contains("+[both kid sub][sub][1 2 3]"), "{ran:?}");
+
+    let ran = render("{{seq 3 1}}");
+    assert!(
+        ran.code == Some(1) && ran.err.contains("counts down"),
+        "{ran:?}"
+    );
 }
 
 #[test]
@@ -245,7 +308,7 @@ fn an_installation_becomes_hooks_with_their_connection() {
 
     // A second run changes nothing.
     for path in ["confd", "confd/confd.toml", "confd/conf.d"] {
-        let ran = site.shell(&format!("etcdctl hook convert {path} --to new"));
+        let ran = site.shell(&format!("etcdctl hook convert {path} --api v2 --to new"));
         assert_eq!(ran.out, "new/client.conf\nnew/hooks.d/web-up.yaml\n");
         assert!(
             ran.err.contains("`log-level` has no counterpart"),
@@ -257,7 +320,7 @@ fn an_installation_becomes_hooks_with_their_connection() {
         );
     }
 
-    let ran = site.shell("cd confd/conf.d; etcdctl hook convert . --to ../../new");
+    let ran = site.shell("cd confd/conf.d; etcdctl hook convert . --api v2 --to ../../new");
     assert!(ran.out.ends_with("new/hooks.d/web-up.yaml\n"), "{ran:?}");
 
     let preview = "hook run --once --dir new/hooks.d --state-dir state";
@@ -278,15 +341,15 @@ fn a_conversion_replaces_no_file_and_redirects_no_other_hook() {
         site.shell(&format!(
             "rm -rf new; mkdir -p new/hooks.d; touch new/{existing}"
         ));
-        let ran = site.shell("etcdctl hook convert confd --to new");
+        let ran = site.shell("etcdctl hook convert confd --api v2 --to new");
         assert!(ran.code == Some(1) && ran.err.contains(existing), "{ran:?}");
         assert_eq!(list(), format!("new/{existing}\n"));
     }
 
-    site.ctl("hook convert confd --to new --hooks-only");
+    site.ctl("hook convert confd --api v2 --to new --hooks-only");
     assert_eq!(list(), "new/hooks.d/other.yaml new/hooks.d/web-up.yaml\n");
 
-    site.ctl("hook convert confd --to empty");
+    site.ctl("hook convert confd --api v2 --to empty");
     let password = site.shell("stat -c %a empty/client.password; grep -r secret empty");
     assert_eq!(password.out, "600\nempty/client.password:secret\n");
 }

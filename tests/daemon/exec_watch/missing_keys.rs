@@ -159,27 +159,3 @@ fn an_own_key_that_does_not_exist_holds_no_file() {
     let _watcher = site.start_with("-u hook:pw");
     site.wait_for("all", "k2.");
 }
-
-#[test]
-fn converting_keys_without_a_common_one_warns_of_the_api() {
-    let site = Site::new(&[]);
-    site.write("t", "text");
-    for (keys, flags, warns) in [
-        ("'/a', '/b'", "", true),
-        ("'/a', '/b'", "--api v2", false),
-        ("'/a', '/a/b'", "", false),
-    ] {
-        site.write(
-            "r.toml",
-            &format!("[template]\nsrc = 't'\ndest = '/x'\nkeys = [{keys}]\n"),
-        );
-        let ran = site.shell(&format!(
-            "etcdctl hook convert --templates . {flags} r.toml"
-        ));
-        assert_eq!(
-            (ran.code, ran.err.contains("--api v3")),
-            (Some(0), warns),
-            "{ran:?}"
-        );
-    }
-}

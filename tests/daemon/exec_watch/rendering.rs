@@ -227,7 +227,7 @@ fn a_template_beyond_a_limit_ends_no_other_hook() {
 #[test]
 fn oversize_files_are_refused_briefly_in_bounded_memory() {
     const CHECK: (&str, &str) = ("hooks.d/h.yaml", "hook check --dir hooks.d");
-    const CONVERT: (&str, &str) = ("t", "hook convert --templates . r.toml");
+    const CONVERT: (&str, &str) = ("t", "hook convert --api v2 --templates . r.toml");
     let site = Site::new(&[]);
     let run = |command: &str| site.shell(&format!("ulimit -d 262144; etcdctl {command}"));
     site.write(

@@ -12,7 +12,7 @@ use minijinja::value::{Kwargs, Object, ObjectRepr, Value};
 use minijinja::{Environment, Error, State};
 
 use super::library;
-use super::value::{Pair, text};
+use super::value::{Pair, integer, text};
 use crate::pattern::Pattern;
 use crate::readers::{charge_scan, glob};
 use crate::text::invalid;
@@ -28,9 +28,11 @@ struct View {
     prefix: String,
     /// The `keys` of the confd resource, each with `prefix` prepended.
     keys: Vec<String>,
+    /// Whether `seq` fails if its first number is above its last, for which confd and its fork differ.
+    has_strict_seq: bool,
 }
 
-/// Registers the template function `confd_resource(keys=[...], prefix=...)`, which creates the `confd` object.
+/// Registers the template function `confd_resource(keys=[...], prefix=..., strict_seq=...)`, which creates the `confd` object.
 pub(crate) fn add(
     engine: &mut Environment<'static>,
     tree: &Arc<Tree>,
@@ -43,11 +45,13 @@ pub(crate) fn add(
         let prefix = clean(options.get::<Option<&str>>("prefix")?.unwrap_or_default());
         let keys = options.get::<Value>("keys")?.try_iter()?;
         let keys = keys.map(|key| trace::check_watched(&tree, &format!("{prefix}/{key}")));
+        let has_strict_seq = options.get::<Option<bool>>("strict_seq")? == Some(true);
         options.assert_all_used()?;
 
         Ok::<_, Error>(Value::from_object(View {
             keys: keys.collect::<Result<_, _>>()?,
             prefix: prefix.trim_end_matches('/').to_owned(),
+            has_strict_seq,
             tree: Arc::clone(&tree),
             variables: Arc::clone(&variables),
         }))
@@ -102,6 +106,12 @@ impl Object for View {
                     .map(|value| Value::from(value.as_str()))
                     .or(to_default(default)?)
                     .unwrap_or_else(|| "".into())
+            }
+            ("seq", [first, last]) if self.has_strict_seq && integer(first)? > integer(last)? => {
+                return Err(invalid(
+                    "seq from a higher number to a lower one is empty in confd, but counts down in abtreece/confd; \
+                     write range(FIRST, LAST + 1) or range(FIRST, LAST - 1, -1)",
+                ));
             }
             _ => library::call(name, arguments).inspect_err(|_| trace::blame(arguments.first()))?,
         })
@@ -171,11 +181,13 @@ impl View {
         if !key.starts_with('/') || key.contains("//") {
             return Ok(Vec::new());
         }
+
+        // A key with a value lists its own name. In v3, it can also have children.
+        let mut names = Vec::new();
         if with_files && self.get(key).is_some() {
-            return Ok(vec![library::base(key).to_owned()]);
+            names.push(library::base(key).to_owned());
         }
 
-        let mut names = Vec::new();
         let mut scanned = 0;
         let directory = clean(&format!("{}{key}", self.prefix));
         usage::note_path(&directory);
@@ -190,9 +202,10 @@ impl View {
         let has_separate_keys = self.tree.watched(&find_common_key(&self.keys)).is_err();
         if has_separate_keys && key != "/" {
             names.extend(self.list_unwatched(key, &mut scanned));
-            names.sort();
-            names.dedup();
         }
+
+        names.sort();
+        names.dedup();
         charge_scan(state, scanned).map(|()| names)
     }
 

@@ -5,11 +5,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{self, Path, PathBuf};
 
 use clap::ArgMatches;
-use clap::parser::ValueSource;
 
 use oxetcd_base::api::Api;
 use oxetcd_base::util::user_file;
-use oxetcd_system::host::stderr;
 use oxetcd_template::confd::conversion::Remark;
 
 use super::formats::{Resource, Settings};
@@ -29,7 +27,7 @@ pub(super) struct Confd {
     /// The directory that has `conf.d`.
     pub(super) directory: PathBuf,
     templates: PathBuf,
-    given_api: Option<Api>,
+    pub(super) api: Api,
     given_prefix: Option<String>,
 }
 
@@ -103,13 +101,18 @@ impl Confd {
         };
         let given_prefix = args::text(matches, "prefix").filter(|prefix| !prefix.is_empty());
 
-        let is_api_given = matches.value_source("api") == Some(ValueSource::CommandLine);
+        let api = if matches.contains_id("api") {
+            read_api(matches)
+        } else {
+            let place = settings_file.as_ref().unwrap_or(&directory);
+            settings.api().map_err(|error| invalid(place, error))?
+        };
         Ok(Self {
             settings_file,
             settings,
             templates: choose_templates(&directory, matches),
             directory,
-            given_api: is_api_given.then(|| read_api(matches)),
+            api,
             given_prefix: given_prefix.map(String::from),
         })
     }
@@ -129,18 +132,6 @@ impl Confd {
                 "`confdir` does not exist, so the resources are those of {}",
                 self.directory.display()
             )));
-        }
-    }
-
-    pub(super) fn api(&self) -> Api {
-        self.given_api.or(self.settings.api()).unwrap_or_default()
-    }
-
-    /// Returns what the settings make every hook do differently from confd.
-    pub(super) fn list_differences(&self) -> Vec<Remark> {
-        match self.settings_file {
-            Some(_) => self.settings.list_differences(self.given_api.is_some()),
-            None => Vec::new(),
         }
     }
 
@@ -170,11 +161,9 @@ impl Confd {
 
     /// Converts a resource to a hook, and prints the remarks about it.
     pub(super) fn convert(&self, path: &Path) -> Result<ConvertedHook, Exit> {
-        let resource = Resource::parse(&read(path)?, &self.settings.prefix);
+        let given_prefix = self.given_prefix.as_deref();
+        let resource = Resource::parse(&read(path)?, &self.settings.prefix, given_prefix);
         let mut resource = resource.map_err(|error| invalid(path, error))?;
-        if let Some(prefix) = &self.given_prefix {
-            resource.set_prefix(prefix);
-        }
         if self.settings.is_sync_only {
             resource.remove_commands();
         }
@@ -186,16 +175,7 @@ impl Confd {
         } else {
             self.templates.join(&resource.src)
         };
-        let (text, remarks) = resource.to_hook(&read(&template)?, self.api());
-
-        let is_api_guessed = self.given_api.is_none() && self.settings_file.is_none();
-        if resource.has_separate_keys() && is_api_guessed {
-            stderr::line(format_args!(
-                "{}: warning: the hook reads v2 keys, and may not notice that some of those of the resource are missing; \
-                 for confd's backend etcdv3, convert with --api v3, or the file is rendered without keys",
-                path.display()
-            ));
-        }
+        let (text, remarks) = resource.to_hook(&read(&template)?, self.api);
 
         for remark in &remarks {
             let has_line = remark.line.is_some();

@@ -90,13 +90,11 @@ pub(super) fn convert(
 }
 
 fn list_remarks(confd: &Confd) -> Vec<Remark> {
-    let mut remarks = confd.list_differences();
+    let mut remarks = confd.settings.list_differences();
     if confd.settings_file.is_some() {
         remarks.extend(confd.settings.list_omissions());
     } else {
-        remarks.push(Remark::note(
-            "there is no confd.toml; for confd's backend etcdv3, convert with --api v3",
-        ));
+        remarks.push(Remark::note("there is no confd.toml"));
     }
 
     remarks.push(Remark::note(
@@ -109,7 +107,7 @@ fn list_remarks(confd: &Confd) -> Vec<Remark> {
 /// Returns confd's connection, with absolute paths.
 fn find_connection(confd: &Confd, remarks: &mut Vec<Remark>) -> Option<Connection> {
     let directory = to_parent(confd.settings_file.as_ref()?);
-    let mut connection = confd.settings.to_connection(confd.api(), remarks)?;
+    let mut connection = confd.settings.to_connection(confd.api, remarks)?;
 
     for file in [
         &mut connection.ca_file,

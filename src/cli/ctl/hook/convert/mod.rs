@@ -37,13 +37,13 @@ pub(crate) fn command() -> Command {
         .after_help(
             "Examples:\n  \
              etcdctl hook convert /etc/confd\n  \
-             etcdctl hook convert /etc/confd/conf.d/nginx.toml >/etc/etcd/hooks.d/nginx.yaml",
+             etcdctl hook convert --api v3 /etc/confd/conf.d/nginx.toml >/etc/etcd/hooks.d/nginx.yaml",
         )
         .args([
             args::file("Directory of confd, its configuration file, or a template resource.").required(true),
             directory("templates", "Directory of the templates (default: templates, beside conf.d)."),
             args::option("prefix", "KEY", "Prefix of all keys (default: that of confd.toml or of the resource)."),
-            api_option("Keyspace of the keys (default: v3 for confd's backend etcdv3, or else v2).").hide_default_value(true),
+            api_option("Keyspace of the keys. It is required unless confd.toml has the backend etcdv3.").default_value(None::<&str>),
             directory("to", "For an installation, the directory that gets hooks.d and client.conf (default: /etc/oxetcd if it exists, or else /etc/etcd)."),
             args::switch("hooks-only", "For an installation, write no client.conf."),
         ])
@@ -66,17 +66,13 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
 }
 
 fn print_hook(confd: &Confd, resource: &Path) -> Result<(), Exit> {
-    let mut remarks = confd.list_differences();
+    let mut remarks = confd.settings.list_differences();
     if confd.settings.has_connection() {
         remarks.push(Remark::note(
             "the hook has neither the nodes, the certificates nor the user; to get them in a client.conf, convert the whole directory",
         ));
     }
 
-    // Print the hook whatever the settings are, because the operator sees the remarks before the hook can run.
-    for remark in &mut remarks {
-        remark.is_error = false;
-    }
     confd.report(&remarks)?;
 
     let hook = confd.convert(resource)?;

@@ -18,6 +18,9 @@ use oxetcd_base::util::user_file::excerpt;
 pub(crate) use resource::Resource;
 pub(crate) use settings::{Connection, Settings};
 
+/// The maintained fork of confd, which has more settings, and reads some of the original's differently.
+const FORK: &str = "abtreece/confd";
+
 /// Invalid TOML. The error has the line's number but not its text, which may hold a password.
 #[derive(Debug, thiserror::Error)]
 #[error("line {line}: {cause}")]
@@ -44,4 +47,14 @@ fn to_lowercase(table: Table) -> Table {
         .into_iter()
         .map(|(name, value)| (name.to_lowercase(), value))
         .collect()
+}
+
+/// Describes a setting that is not converted, with the setting of a hook that comes closest to it.
+fn describe_left_out(name: &str) -> String {
+    let closest = match name {
+        "check_cmd_timeout" | "reload_cmd_timeout" => "timeout",
+        "batch_interval" | "debounce" | "min_reload_interval" => "wait",
+        _ => return format!("`{}` has no counterpart; left out", excerpt(name)),
+    };
+    format!("`{name}` is left out; the closest setting of a hook is `{closest}`")
 }

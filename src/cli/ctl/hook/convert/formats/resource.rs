@@ -15,10 +15,7 @@ use oxetcd_template::confd::conversion::{Piece, REMARKS_MAX, Remark, quote, scan
 use oxetcd_template::quote::escape_for_yaml;
 use oxetcd_template::watched::tree::{Tree, clean, is_within};
 
-use super::{parse_table, to_lowercase};
-
-/// The maintained fork of confd, which has more settings, and reads some of the original's differently.
-const FORK: &str = "abtreece/confd";
+use super::{FORK, describe_left_out, parse_table, to_lowercase};
 
 /// The `[template]` table of a confd resource. Empty strings and negative IDs mean "not set".
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -42,6 +39,9 @@ pub(crate) struct Resource {
     /// The prefix of `confd.toml`, if the resource has its own too.
     #[serde(skip)]
     rival_prefix: Option<String>,
+    /// The resource's own prefix, unless it has none, or `prefix` still ends with it.
+    #[serde(skip)]
+    lost_prefix: Option<String>,
     /// Whether the file has a `[backend]` table, with which the fork reads another store.
     #[serde(skip)]
     has_backend: bool,
@@ -53,7 +53,12 @@ pub(crate) struct ResourceError(String);
 
 impl Resource {
     /// Parses a confd template resource from TOML. `global_prefix` is the key prefix of `confd.toml`.
-    pub(crate) fn parse(text: &str, global_prefix: &str) -> Result<Self, ResourceError> {
+    /// `given_prefix` overrides both that one and the resource's.
+    pub(crate) fn parse(
+        text: &str,
+        global_prefix: &str,
+        given_prefix: Option<&str>,
+    ) -> Result<Self, ResourceError> {
         let mut file = parse_table(text).map_err(|error| ResourceError(error.to_string()))?;
         let Some(Value::Table(table)) = file.remove("template") else {
             return Err(ResourceError(String::from("it has no table [template]")));
@@ -68,18 +73,17 @@ impl Resource {
 
         resource.has_backend = file.contains_key("backend");
         resource.prefix = clean(&resource.prefix);
-        if resource.prefix == "/" {
+        if let Some(given) = given_prefix {
+            let own = std::mem::replace(&mut resource.prefix, clean(given));
+            if own != "/" && !resource.prefix.ends_with(&own) {
+                resource.lost_prefix = Some(own);
+            }
+        } else if resource.prefix == "/" {
             resource.prefix = clean(global_prefix);
         } else if !global_prefix.is_empty() {
             resource.rival_prefix = Some(clean(global_prefix));
         }
         Ok(resource)
-    }
-
-    /// Overrides the prefixes of both the resource and `confd.toml`.
-    pub(crate) fn set_prefix(&mut self, prefix: &str) {
-        self.prefix = clean(prefix);
-        self.rival_prefix = None;
     }
 
     /// Returns whether a TOML text has the table of a resource.
@@ -96,7 +100,7 @@ impl Resource {
     /// Generates a hook file whose inline template is the Go template `text`, translated to Jinja.
     /// Also returns remarks for the user about the conversion.
     pub(crate) fn to_hook(&self, text: &str, api: Api) -> (String, Vec<Remark>) {
-        let (mut template, mut remarks) = translate(text, &self.header());
+        let (mut template, mut remarks) = translate(text, &self.header(text, api));
         let mut errors = self.list_disagreements();
         if remarks.is_empty() {
             errors.extend(
@@ -174,12 +178,19 @@ impl Resource {
         errors
     }
 
-    fn header(&self) -> String {
+    fn header(&self, template: &str, api: Api) -> String {
+        // Only the fork counts down in `seq`, and it reads no v2 keys.
+        let is_seq_ambiguous = api == Api::V3 && template.contains("seq");
         let keys: Vec<String> = self.keys.iter().map(|key| quote(key)).collect();
         format!(
-            "set confd = confd_resource(prefix={}, keys=[{}])",
+            "set confd = confd_resource(prefix={}, keys=[{}]{})",
             quote(&self.prefix),
-            keys.join(", ")
+            keys.join(", "),
+            if is_seq_ambiguous {
+                ", strict_seq=true"
+            } else {
+                ""
+            }
         )
     }
 
@@ -217,7 +228,11 @@ impl Resource {
     /// Returns `reload_cmd`, with the fork's `{{.dest}}` filled in. A command without the fork's actions stays
     /// as it is, because confd passes its braces on, as in `docker ps --format {{.ID}}`.
     fn command(&self) -> Option<String> {
-        let is_of_fork = |piece: &Piece<'_>| matches!(piece, Piece::Action(_, ".src" | ".dest"));
+        // The fork's users write braces for another program as a string, as in `{{"{{.ID}}"}}`.
+        let is_of_fork = |piece: &Piece<'_>| {
+            matches!(piece, Piece::Action(_, action)
+                if action.contains(".src") || action.contains(".dest") || action.starts_with(['"', '`']))
+        };
         if scan(&self.reload_cmd).iter().any(is_of_fork) {
             fill_in(&self.reload_cmd, ".dest", &self.dest)
         } else {
@@ -227,8 +242,13 @@ impl Resource {
 
     fn notes(&self, keys: &[String]) -> Vec<String> {
         let unknown = self.others.keys().take(REMARKS_MAX);
-        let unknown =
-            unknown.map(|name| format!("`{}` has no counterpart; left out", excerpt(name)));
+        let unknown = unknown.map(|name| describe_left_out(name));
+        let lost_prefix = self.lost_prefix.iter().map(|own| {
+            format!(
+                "--prefix replaces the resource's prefix {}; the flag of that name in {FORK} comes before it instead",
+                excerpt(own)
+            )
+        });
 
         let others = [
             (
@@ -252,12 +272,7 @@ impl Resource {
             .into_iter()
             .filter(|(applies, _)| *applies)
             .map(|(_, note)| note.to_owned());
-        unknown.chain(others).collect()
-    }
-
-    /// Returns whether the resource's keys form several disjoint subtrees.
-    pub(crate) fn has_separate_keys(&self) -> bool {
-        keep_outermost(self.full_keys()).len() > 1
+        unknown.chain(lost_prefix).chain(others).collect()
     }
 
     fn full_keys(&self) -> impl Iterator<Item = String> {

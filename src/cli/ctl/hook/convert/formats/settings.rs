@@ -6,7 +6,7 @@ use oxetcd_base::api::Api;
 use oxetcd_base::util::user_file::excerpt;
 use oxetcd_template::confd::conversion::{REMARKS_MAX, Remark};
 
-use super::parse_table;
+use super::{FORK, describe_left_out, parse_table};
 
 /// The settings of `confd.toml` that hooks need, with the defaults of confd. Empty strings mean "not set".
 #[derive(Default)]
@@ -22,7 +22,7 @@ pub(crate) struct Settings {
     is_watching: bool,
     has_srv: bool,
     has_basic_auth: bool,
-    /// The names of the settings that have no counterpart.
+    /// The names of the settings that are not converted.
     left_out: Vec<String>,
 }
 
@@ -79,29 +79,32 @@ impl Settings {
         })
     }
 
-    /// Returns the keyspace that confd 0.16.0 reads, or `None` if its backend is not etcd.
-    pub(crate) fn api(&self) -> Option<Api> {
+    /// Returns the keyspace that confd reads.
+    ///
+    /// # Errors
+    ///
+    /// The backend does not tell. The message says why, and what to do.
+    pub(crate) fn api(&self) -> Result<Api, String> {
         match self.backend.as_str() {
-            "" | "etcd" => Some(Api::V2),
-            "etcdv3" => Some(Api::V3),
-            _ => None,
+            "etcdv3" => Ok(Api::V3),
+            _ if self.is_for_etcd() => Err(format!(
+                "without the backend etcdv3, confd 0.16.0 reads v2 keys, but later builds and {FORK} read v3 keys; \
+                 convert with --api v2 or --api v3"
+            )),
+            other => Err(format!(
+                "the backend is {:?}, but hooks read only etcd; copy the keys there, and convert with --api v2 or --api v3",
+                excerpt(other)
+            )),
         }
     }
 
-    /// Returns what every converted hook does differently from confd.
-    pub(crate) fn list_differences(&self, is_api_given: bool) -> Vec<Remark> {
-        let mut remarks = Vec::new();
-        match self.api() {
-            None if !is_api_given => remarks.push(Remark::error(format!(
-                "the backend is {:?}, but hooks read only etcd; copy the keys there, and convert with --api v2 or --api v3",
-                excerpt(&self.backend)
-            ))),
-            Some(Api::V2) if !is_api_given => remarks.push(Remark::note(
-                "hooks read v2 keys, like the backend etcd of confd 0.16.0; later builds of confd read v3 keys, and need --api v3",
-            )),
-            Some(_) | None => {}
-        }
+    fn is_for_etcd(&self) -> bool {
+        matches!(self.backend.as_str(), "" | "etcd" | "etcdv3")
+    }
 
+    /// Returns what every converted hook does differently from confd.
+    pub(crate) fn list_differences(&self) -> Vec<Remark> {
+        let mut remarks = Vec::new();
         if self.is_noop {
             remarks.push(Remark::note(
                 "with `noop`, confd changes nothing, but a hook writes its file and runs its command",
@@ -117,8 +120,8 @@ impl Settings {
 
     /// Returns remarks about the settings that a converted installation lacks, apart from those of the connection.
     pub(crate) fn list_omissions(&self) -> Vec<Remark> {
-        let describe = |name: &String| format!("`{}` has no counterpart; left out", excerpt(name));
-        let mut remarks = Vec::from_iter(self.left_out.iter().map(describe).map(Remark::note));
+        let left_out = self.left_out.iter().map(|name| describe_left_out(name));
+        let mut remarks = Vec::from_iter(left_out.map(Remark::note));
 
         if !self.is_watching {
             remarks.push(Remark::note(
@@ -132,7 +135,7 @@ impl Settings {
     /// setting that the result lacks.
     pub(crate) fn to_connection(&self, api: Api, remarks: &mut Vec<Remark>) -> Option<Connection> {
         let mut connection = self.connection.clone();
-        if self.api().is_none() {
+        if !self.is_for_etcd() {
             remarks.push(Remark::note(
                 "the nodes, certificates and user are left out, because they belong to another backend",
             ));

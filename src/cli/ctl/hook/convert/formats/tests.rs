@@ -4,7 +4,7 @@ proptest::proptest! {
     /// No template makes the translation panic, and the hook's file is always valid.
     #[test]
     fn any_template_is_translated(text in "(\\{\\{[-a-z .$|()\"/=:]{0,12}\\}\\}|[ a\n\t{%#}\"']{0,5}){0,8}") {
-        let resource = Resource::parse("template = {src = 'a', dest = '/a'}", "").expect("a resource");
+        let resource = Resource::parse("template = {src = 'a', dest = '/a'}", "", None).expect("a resource");
         let (hook, _) = resource.to_hook(&text, oxetcd_base::api::Api::V2);
         proptest::prop_assert!(oxetcd_hookfile::schema::file::parse(&hook).is_ok(), "{hook}");
     }
@@ -13,7 +13,7 @@ proptest::proptest! {
 /// Returns the hook for a resource with these further lines, and its errors.
 fn convert(lines: &str, global_prefix: &str) -> (String, String) {
     let text = format!("[template]\nsrc = 'a'\ndest = '/etc/a'\nkeys = ['/db']\n{lines}");
-    let resource = Resource::parse(&text, global_prefix).expect(&text);
+    let resource = Resource::parse(&text, global_prefix, None).expect(&text);
     let (hook, remarks) = resource.to_hook("text", oxetcd_base::api::Api::V3);
     let errors = remarks.into_iter().filter(|remark| remark.is_error);
     (hook, errors.map(|remark| remark.text).collect())
@@ -56,6 +56,11 @@ fn a_setting_on_which_confd_and_its_fork_disagree_is_an_error() {
         ("[backend]\nbackend = 'vault'", "[backend]"),
         ("output_format = 'json'", "`output_format`"),
         ("reload_cmd = 'cp {{.src}} /srv/'", "`reload_cmd`"),
+        ("reload_cmd = 'cp {{.dest | print}} /srv/'", "`reload_cmd`"),
+        (
+            "reload_cmd = 'docker ps --format {{`{{.ID}}`}}'",
+            "`reload_cmd`",
+        ),
     ] {
         let (hook, errors) = convert(lines, "/prod");
         assert!(errors.contains(expected), "{errors}");

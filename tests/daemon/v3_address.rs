@@ -11,7 +11,7 @@ fn version(address: SocketAddr) -> String {
 }
 
 fn is_v3(address: SocketAddr) -> bool {
-    version(address).contains(r#""etcdserver":"3.5.30""#)
+    version(address).contains(r#""etcdserver":"3.7.5""#)
 }
 
 /// Starts the first member of a prepared cluster with the default that a new installation sets.

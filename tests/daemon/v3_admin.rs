@@ -286,10 +286,12 @@ fn changes_of_users_and_roles_have_the_results_of_etcd() {
     );
     patroni.fail("auth/user/list", &json!({}), 3, "user name is empty");
     open.fail("cluster/member/add", &json!({}), 3, "user name is empty");
+    for client in [&open, &alice] {
+        assert_eq!(client.call("auth/status", &json!({}))["enabled"], true);
+    }
     for path in [
         "auth/user/get",
         "auth/role/get",
-        "auth/status",
         "auth/disable",
         "cluster/member/add",
         "cluster/member/promote",
@@ -366,7 +368,7 @@ fn members_agree_on_hashes_and_move_leadership_on_request() {
         11,
         "future revision",
     );
-    assert_eq!(status(0)["version"], "3.5.30");
+    assert_eq!(status(0)["version"], "3.7.5");
 
     // Asked at the leader, at the target, and at a third member.
     for (asked, target) in [(0, 0), (0, 1), (2, 2), (1, 0)] {

@@ -129,7 +129,7 @@ async fn client_listeners_serve_v3_and_the_others_do_not() {
     assert_eq!(version(member.client), "etcd 0.4.6");
     assert_eq!(
         version(ports[0]),
-        r#"{"etcdserver":"3.5.30","etcdcluster":"3.5.0"}"#
+        r#"{"etcdserver":"3.7.5","etcdcluster":"3.7.0","storage":"3.7.0"}"#
     );
     for address in [member.peer, ports[1]] {
         assert_eq!(post(address, "/v3/kv/range", "", KEY).status, 404);

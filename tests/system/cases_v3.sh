@@ -4,7 +4,7 @@
 
 # call_gateway HOST PORT CALL JSON: print the response of a call on loopback.
 call_gateway() { host_run "$1" "curl -sf -m 10 http://127.0.0.1:$2/v3/$3 -H 'Content-Type: application/json' -d '$4'"; }
-has_v3_version() { print_page "$1" "$2" | grep -q '"etcdcluster":"3.5.0"'; }
+has_v3_version() { print_page "$1" "$2" | grep -q '"etcdcluster":"3.7.0"'; }
 has_line() { host_run "$1" cat "$2" | grep -qxF "$3"; }
 
 # check_v3_default HOST: check that a new installation serves v3 on loopback, beside v2.

@@ -27,7 +27,8 @@ def measure(member, etcdctl, processes):
     before = scrape(member)
     assert before[f'etcd_server_id{{server_id="{status["header"]["member_id"]:x}"}}'] == 1
     assert before[f'etcd_server_version{{server_version="{status["version"]}"}}'] == 1
-    wait_for(lambda: scrape(member).get('etcd_cluster_version{cluster_version="3.5"}'), "the cluster has a version")
+    minor = status["version"].rpartition(".")[0]
+    wait_for(lambda: scrape(member).get(f'etcd_cluster_version{{cluster_version="{minor}"}}'), "the cluster has a version")
     # The dashboard's "Active Streams" and "RPC Failed Rate" need these before the first call.
     assert before["grpc_server_started_total{" + KEEP_ALIVE] == 0
     assert before['grpc_server_handled_total{grpc_code="OK",' + KEEP_ALIVE] == 0

@@ -430,7 +430,8 @@ def test_probes_after_etcd(programs, processes):
     puts = (json.dumps({"key": encode(str(number)), "value": value}).encode() for number in itertools.count())
     wait_for(lambda: b"space exceeded" in Curl(processes, client)("/v3/kv/put", body=next(puts)).body, "the quota is full")
     assert curl("/livez?verbose").body == b"[+]serializable_read ok\nok\n"
-    assert curl("/readyz?verbose").body == b"[+]data_corruption ok\n[+]serializable_read ok\n[+]linearizable_read ok\nok\n"
+    checks = ("data_corruption", "serializable_read", "linearizable_read", "non_learner")
+    assert curl("/readyz?verbose").body.decode() == "".join(f"[+]{check} ok\n" for check in checks) + "ok\n"
     assert [curl(f"/health?serializable=true{more}").status for more in ("", "&exclude=NOSPACE")] == [503, 200]
 
 

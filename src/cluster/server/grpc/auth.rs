@@ -14,13 +14,14 @@ use oxetcd_store::mvcc;
 use oxetcd_system::host::log_limit::{LogLimit, network};
 
 use super::Call;
-use crate::service::v3::{AdminError, Header, Restriction};
+use crate::service::v3::{AdminError, Header, Restriction, to_auth_revision};
 
 impl From<AdminError> for Status {
     fn from(error: AdminError) -> Self {
         let code = match error {
             AdminError::V3(error) => return error.into(),
             AdminError::AuthFailed
+            | AdminError::OldRevision
             | AdminError::InvalidAuthManagement
             | AdminError::RoleEmpty
             | AdminError::Refused(_) => Code::InvalidArgument,
@@ -135,17 +136,17 @@ pub(super) async fn disable(
     Ok(AuthDisableResponse { header })
 }
 
-/// Reports the number of passwords that were ever set as the revision: only those end tokens.
+/// Needs no user, because a program that signs JWTs must learn the revision before it has one.
 pub(super) async fn status(
     call: &Call,
     _: AuthStatusRequest,
 ) -> Result<AuthStatusResponse, Status> {
-    let header = call.respond(call.admit_current(Restriction::Root).await?);
+    let header = call.respond(call.admit_current(Restriction::Anyone).await?);
     let rules = call.service.rules();
     Ok(AuthStatusResponse {
         header,
         enabled: rules.enabled,
-        auth_revision: rules.passwords + 1,
+        auth_revision: to_auth_revision(&rules),
     })
 }
 

@@ -61,6 +61,29 @@ impl Capacity {
         }
     }
 
+    /// Runs a read as [`Capacity::run`] does, but only once there is capacity for a response that is not long. So a
+    /// stream takes no memory for its next chunk while it waits.
+    pub(super) async fn run_for_chunk<T, F>(
+        client: &Client,
+        unsent: &UnsentBytes,
+        mut read: impl FnMut() -> F,
+    ) -> Result<(T, usize, Self), Status>
+    where
+        F: Future<Output = Result<(T, usize), Status>>,
+    {
+        let capacity = Self {
+            unsent: unsent.acquire(LONG_BYTES).await,
+            share: None,
+        };
+        let (response, length) = read().await?;
+        if length <= LONG_BYTES {
+            return Ok((response, length, capacity));
+        }
+
+        drop((response, capacity));
+        Self::run(client, unsent, || true, read).await
+    }
+
     /// Returns the response if it fits; otherwise none, once the capacity for it is taken.
     async fn admit<T>(
         &mut self,

@@ -88,8 +88,8 @@ impl Format {
         Ok(frame)
     }
 
-    /// Encodes the response of a unary call, which [`Capacity::run`] has returned. The frame holds the capacity.
-    pub(super) async fn encode_unary<T>(
+    /// Encodes a response that [`Capacity::run`] has returned. The frame holds the capacity.
+    pub(super) async fn encode_admitted<T>(
         self,
         (response, length, capacity): (T, usize, Capacity),
     ) -> Result<Bytes, Status>

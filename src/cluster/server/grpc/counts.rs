@@ -34,7 +34,8 @@ pub(crate) struct Counts(Vec<Arc<MethodCounts>>);
 struct MethodCounts {
     started: [Number; CLIENT_VERSIONS.len()],
     handled: [Number; CODES.len()],
-    durations: Histogram,
+    /// The durations of the calls that failed, and of those that succeeded.
+    durations: [Histogram; 2],
     received_bytes: Number,
     sent_bytes: Number,
     requests: Number,
@@ -102,6 +103,12 @@ impl Counts {
                 );
             }
             if started > 0 {
+                let [failed, succeeded] = counts.durations.each_ref().map(Histogram::read);
+                if let Some(kind) = to_request_type(service, name) {
+                    let metric = "etcd_server_request_duration_seconds";
+                    sample.set_durations_for(metric, ["false", &kind], failed);
+                    sample.set_durations_for(metric, ["true", &kind], succeeded);
+                }
                 sample.set_for(
                     "grpc_server_msg_received_total",
                     [name, service, kind],
@@ -115,7 +122,7 @@ impl Counts {
                 sample.set_durations_for(
                     "grpc_server_handling_seconds",
                     [name, service, kind],
-                    counts.durations.read(),
+                    failed.merged_with(succeeded),
                 );
             }
         }
@@ -126,6 +133,18 @@ impl Counts {
         }
         sample.set("etcd_network_client_grpc_received_bytes_total", received);
         sample.set("etcd_network_client_grpc_sent_bytes_total", sent);
+    }
+}
+
+/// Returns the name under which etcd times a method as a request; none if it does not.
+fn to_request_type(service: &str, method: &str) -> Option<String> {
+    match method {
+        "Compact" => Some("Compaction".to_owned()),
+        "Range" | "Put" | "DeleteRange" | "Txn" | "LeaseGrant" | "LeaseRevoke" | "Alarm" => {
+            Some(method.to_owned())
+        }
+        _ if service == "etcdserverpb.Auth" => Some(format!("Auth{}", method.trim_prefix("Auth"))),
+        _ => None,
     }
 }
 
@@ -166,6 +185,6 @@ impl Started {
 impl Drop for Started {
     fn drop(&mut self) {
         self.counts.handled[self.code as usize].add(1);
-        self.counts.durations.add(self.since.elapsed());
+        self.counts.durations[usize::from(self.code == Code::Ok)].add(self.since.elapsed());
     }
 }

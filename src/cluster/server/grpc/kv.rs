@@ -1,5 +1,7 @@
 //! The KV service.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use tokio::sync::Semaphore;
 use tonic::Status;
@@ -10,7 +12,7 @@ use oxetcd_base::proto::{
     ResponseOp, TxnRequest, TxnResponse,
 };
 use oxetcd_replication::consensus::Refused;
-use oxetcd_store::mvcc::{KeyValue, OpResult, to_op};
+use oxetcd_store::mvcc::{KeyValue, Op, OpResult, to_op};
 
 use super::Call;
 use crate::service::v3::Header;
@@ -58,11 +60,17 @@ pub(super) async fn compact(
     Ok(CompactionResponse { header })
 }
 
-async fn execute(call: &Call, request: OpRequest) -> Result<(OpResponse, Header), Status> {
+/// Converts a request on keys, unless it is too large.
+pub(super) fn to_checked_op(call: &Call, request: OpRequest) -> Result<Op, Status> {
     if request.encoded_len() > call.service.limits.request_bytes {
         return Err(Status::invalid_argument("etcdserver: request is too large"));
     }
-    let (result, header) = call.service.execute(&call.caller, to_op(request)?).await?;
+    to_op(request)
+}
+
+async fn execute(call: &Call, request: OpRequest) -> Result<(OpResponse, Header), Status> {
+    let op = to_checked_op(call, request)?;
+    let (result, header) = call.service.execute(&call.caller, op).await?;
     let mut budget = RESPONSE_BYTES_MAX;
     if !result.is_long() {
         return Ok((to_response(result, &mut budget)?, header));
@@ -88,10 +96,7 @@ fn to_response(result: OpResult, budget: &mut usize) -> Result<OpResponse, Statu
     Ok(match result {
         OpResult::Range(view) => {
             let found = view.read();
-            let mut kvs: Vec<_> = found.kvs.iter().map(|kv| to_message(kv)).collect();
-            if view.request.keys_only {
-                kvs.iter_mut().for_each(|kv| kv.value = Bytes::new());
-            }
+            let kvs = to_messages(&found.kvs, view.request.keys_only);
             let bytes = kvs
                 .iter()
                 .map(|kv| size_of_val(kv) + kv.key.len() + kv.value.len());
@@ -132,6 +137,15 @@ fn to_response(result: OpResult, budget: &mut usize) -> Result<OpResponse, Statu
             })
         }
     })
+}
+
+/// Converts the keys of a range.
+pub(super) fn to_messages(kvs: &[Arc<KeyValue>], keys_only: bool) -> Vec<proto::KeyValue> {
+    let mut messages: Vec<_> = kvs.iter().map(|kv| to_message(kv)).collect();
+    if keys_only {
+        messages.iter_mut().for_each(|kv| kv.value = Bytes::new());
+    }
+    messages
 }
 
 /// Converts a version of a key.

@@ -13,16 +13,13 @@ use oxetcd_base::metrics::rare;
 use oxetcd_base::proto::{
     AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DefragmentRequest,
     DefragmentResponse, DowngradeInfo, HashKVRequest, HashKVResponse, HashRequest, HashResponse,
-    MoveLeaderRequest, MoveLeaderResponse, SnapshotRequest, SnapshotResponse, StatusRequest,
-    StatusResponse, VERSION,
+    MINOR_VERSION, MoveLeaderRequest, MoveLeaderResponse, SnapshotRequest, SnapshotResponse,
+    StatusRequest, StatusResponse, VERSION,
 };
 use oxetcd_store::Alarm;
 
 use super::{Call, Messages};
 use crate::service::v3::Restriction;
-
-/// The storage version of that release. Tools take any other for an unfinished upgrade.
-const STORAGE_VERSION: &str = "3.5.0";
 
 /// The most bytes of a snapshot in one message, and the number of messages that are made ahead of the client.
 const BLOB_BYTES_MAX: usize = 64 << 10;
@@ -47,7 +44,7 @@ pub(super) async fn status(call: &Call, _: StatusRequest) -> Result<StatusRespon
         raft_applied_index: applied.raft_index,
         errors: no_leader.into_iter().chain(alarms).collect(),
         is_learner: !applied.is_voter(call.member_id),
-        storage_version: STORAGE_VERSION.to_owned(),
+        storage_version: MINOR_VERSION.to_owned(),
         // As in etcd, a negative quota is none.
         db_size_quota: call
             .service
@@ -174,7 +171,7 @@ pub(super) async fn snapshot(
                     header: header.take(),
                     remaining_bytes: remaining as u64,
                     blob,
-                    version: STORAGE_VERSION.to_owned(),
+                    version: MINOR_VERSION.to_owned(),
                 };
                 if sender.blocking_send(Ok(response)).is_err() {
                     return;

@@ -15,6 +15,7 @@ mod txn_size;
 
 mod kv;
 mod lease;
+mod range_stream;
 mod status;
 mod watch;
 

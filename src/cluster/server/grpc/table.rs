@@ -65,7 +65,7 @@ macro_rules! unary {
                     Ok((response, length))
                 };
                 let admitted = Capacity::run(&call.client, &call.unsent, is_read, run).await?;
-                format.encode_unary(admitted).await
+                format.encode_admitted(admitted).await
             })
         })
     };
@@ -95,6 +95,11 @@ macro_rules! bidirectional {
     };
 }
 
+/// It encodes its responses itself, because each holds capacity until it is sent.
+const RANGE_STREAM: Handler = Handler::ServerStream(|call, format, request| {
+    Box::pin(super::range_stream::open(call, format, request))
+});
+
 const UNIMPLEMENTED: Handler = Handler::Unary(|method, _, _, _| {
     let why = format!("method {} is not implemented", method.path);
     Box::pin(async { Err(Status::unimplemented(why)) })
@@ -103,6 +108,7 @@ const UNIMPLEMENTED: Handler = Handler::Unary(|method, _, _, _| {
 #[rustfmt::skip]
 static TABLE: &[Row] = &[
     row("/etcdserverpb.KV/Range", &["kv/range"], Reads, unary!(kv::range)),
+    row("/etcdserverpb.KV/RangeStream", &[], Reads, RANGE_STREAM),
     row("/etcdserverpb.KV/Put", &["kv/put"], Writes, unary!(kv::put)),
     row("/etcdserverpb.KV/DeleteRange", &["kv/deleterange"], Writes, unary!(kv::delete_range)),
     row("/etcdserverpb.KV/Txn", &["kv/txn"], Depends(is_reading_txn), unary!(kv::txn, check_txn_size)),
@@ -214,6 +220,14 @@ impl Method {
         self.path.starts_with("/etcdserverpb.Auth/")
             || self.path.starts_with("/etcdserverpb.Cluster/")
             || self.path == "/etcdserverpb.Maintenance/Alarm"
+    }
+
+    /// Returns whether a stream sends stored data as fast as its client reads. The write timeout covers all its responses.
+    pub(crate) fn is_download(self) -> bool {
+        matches!(
+            self.path,
+            "/etcdserverpb.KV/RangeStream" | "/etcdserverpb.Maintenance/Snapshot"
+        )
     }
 
     /// Returns whether a call may last without a limit.

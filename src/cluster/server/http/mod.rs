@@ -51,7 +51,7 @@ pub(crate) use starting::{migrating, starting};
 
 pub(crate) use auth::audience::Audience;
 pub(crate) use conn::listener::ListenerOptions;
-pub(crate) use conn::unix::serve_unix;
+pub(crate) use conn::unix::{serve_socket_url, serve_unix};
 pub(crate) use takeover::taking_over;
 
 use oxetcd_base::access::{Need, Principal};

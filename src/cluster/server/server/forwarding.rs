@@ -73,8 +73,9 @@ fn open_connector(config: &MemberConfig) -> Result<Connector, Error> {
     match (read_ca(&config.client_tls), read_ca(&config.peer_tls)) {
         (Some(ca), _) => {
             let mut candidates = [&config.client_tls, &config.peer_tls].into_iter().flatten();
-            let identity = candidates
-                .find(|files| can_be_client(files) && config.etcd3.plain_clients.is_empty());
+            let is_all_tls = config.etcd3.plain_clients.is_empty()
+                && config.etcd3.client_sockets.iter().all(|socket| socket.tls);
+            let identity = candidates.find(|files| can_be_client(files) && is_all_tls);
             Connector::open(Trust::Only(ca), identity.cloned())
         }
         (None, peer_ca) => {

@@ -46,6 +46,7 @@ use super::reporting::keep_statuses;
 use super::stale_peers::{Host, Peer, StalePeers};
 use crate::http::{ApiState, Endpoint, MemberDescription, PeerPages, Port, ServerMetrics};
 use crate::service::Service;
+use crate::service::v3::JwtKey;
 
 /// The polling interval while waiting for a log entry to be applied.
 const APPLIED_INTERVAL: Duration = Duration::from_millis(2);
@@ -165,7 +166,9 @@ impl Member {
             .with_policy(&policy);
 
         let for_hosts = (managed.as_ref()).map(|own| (own.tls.clone(), administration.clone()));
-        let service = Service::with_tls(handle.clone(), config.etcd3.limits, for_hosts);
+        let jwt_key = config.etcd3.jwt.as_ref().map(JwtKey::open);
+        let jwt_key = jwt_key.and_then(|key| key.inspect_err(|error| warn!("{error}")).ok());
+        let service = Service::with_tls(handle.clone(), config.etcd3.limits, jwt_key, for_hosts);
         service.connect_coordinator(&administration);
         let answers = Answers::new(
             local.clone(),
@@ -262,7 +265,7 @@ impl Member {
 
     /// Starts the tasks that publish this member's `-v3-addr` URL and `client_urls` to the cluster.
     ///
-    /// `client_urls` is empty if the member has only one client URL, because the member list
+    /// `client_urls` is empty if the member has only one network URL, because the member list
     /// already contains that URL.
     pub(super) fn announce_urls(&mut self, v3_url: Option<String>, client_urls: Vec<String>) {
         let service = Service::new(self.handle(), V3Limits::default());

@@ -142,8 +142,7 @@ impl Server {
         let thread = RuntimeThread::start("peers").map_err(not_started)?;
         let lanes = Some(Arc::new(ClientThreads::start().map_err(not_started)?));
         let (client, mut peer) = reserve_ports(&config, sockets, &tls, &thread, lanes).await?;
-        let socket = unix_socket::open_configured(config.unix_socket.as_ref())?;
-        let mut client = client.with_socket(socket);
+        let mut client = client.with_sockets(&config)?;
 
         let reporter = reporting::open(&config, &tls, report::Role::Member);
         client.options.reporter = Some(reporter.clone());

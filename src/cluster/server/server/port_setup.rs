@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 use oxetcd_base::cluster::Address;
-use oxetcd_system::config::{Console, MemberConfig, hostname};
+use oxetcd_system::config::{Console, Listen, MemberConfig, hostname};
 use oxetcd_system::host::Failure;
 use oxetcd_system::host::systemd::Sockets;
 use oxetcd_system::limits;
@@ -29,7 +29,9 @@ pub(super) fn log_addresses(config: &MemberConfig, (client, peer): &(String, Str
     let name = &config.name;
     let data_dir = config.data_dir.display();
     info!("name {name}, data in {data_dir}");
-    info!("clients at {client} ({})", config.client.listen);
+    if config.client.listen != Listen::At(Vec::new()) {
+        info!("clients at {client} ({})", config.client.listen);
+    }
     info!("peers at {peer} ({})", config.peer.listen);
     if let Some(socket) = &config.unix_socket {
         info!("clients on this host at unix://{}", socket.path.display());

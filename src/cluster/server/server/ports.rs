@@ -7,6 +7,7 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
+use futures_util::future::join_all;
 use socket2::SockRef;
 use tokio::net::{TcpListener, TcpSocket, UnixListener, lookup_host};
 use tokio::runtime::Handle;
@@ -15,12 +16,12 @@ use tokio::task::{JoinHandle, JoinSet};
 use tracing::{info, warn};
 
 use oxetcd_base::cluster::Address;
-use oxetcd_system::config::{Listen, MemberConfig, PortAddress};
+use oxetcd_system::config::{Listen, MemberConfig, PortAddress, SocketUrl};
 use oxetcd_system::host::Failure;
 use oxetcd_system::limits::Budget;
 use oxetcd_system::net::exposure::{self, Listener, PortKind, is_public};
 
-use super::audiences;
+use super::{audiences, unix_socket};
 use crate::http::{self, Audience, Endpoint, ListenerOptions, Protocols};
 
 /// The length of a port's accept queue.
@@ -35,6 +36,8 @@ pub(crate) struct Port {
     /// The listener for `-unix-socket`, which serves the same API as the TCP listeners. `show`
     /// takes it from this field when the port starts accepting connections.
     socket: Option<std::os::unix::net::UnixListener>,
+    /// The listeners of the `unix` and `unixs` client URLs, held here until the port opens.
+    url_sockets: Vec<(SocketUrl, std::os::unix::net::UnixListener)>,
     /// The task that serves `socket` until the port opens.
     early_serving: JoinSet<()>,
     /// The extra sockets bound for `-v3-addr`, held here until the port opens.
@@ -149,6 +152,7 @@ impl Port {
             runtime,
             protocols,
             socket: None,
+            url_sockets: Vec::new(),
             early_serving: JoinSet::new(),
             v3_sockets: Vec::new(),
             v3_listeners: Vec::new(),
@@ -326,8 +330,19 @@ impl Port {
         self.budget.clone()
     }
 
-    pub(crate) fn with_socket(self, socket: Option<std::os::unix::net::UnixListener>) -> Self {
-        Self { socket, ..self }
+    /// Opens the unix sockets that the options name.
+    ///
+    /// # Errors
+    ///
+    /// [`Failure`]: a path is in use, or cannot become a socket.
+    pub(super) fn with_sockets(mut self, config: &MemberConfig) -> Result<Self, Failure> {
+        for url in &config.etcd3.client_sockets {
+            self.url_sockets
+                .push((url.clone(), unix_socket::open_url(url)?));
+            info!("clients at {}", url.url());
+        }
+        self.socket = unix_socket::open_configured(config.unix_socket.as_ref())?;
+        Ok(self)
     }
 
     /// Serves `endpoint` at the unix socket until the port opens. Otherwise its clients wait in the accept queue.
@@ -415,6 +430,26 @@ impl Port {
         });
         let listeners = listeners.collect();
 
+        let mut at_urls = Vec::new();
+        for (url, listener) in self.url_sockets.drain(..) {
+            let at = url.url();
+            let listener = UnixListener::from_std(listener);
+            let listener = listener.map_err(|error| PortError::Open { at, error })?;
+            let tls = protocols.tls.clone().filter(|_| url.tls);
+            let options = ListenerOptions {
+                is_plain: !url.tls,
+                hosts: self.options.hosts.clone().filter(|_| !url.tls),
+                ..self.options.clone()
+            };
+            at_urls.push(http::serve_socket_url(
+                listener,
+                tls,
+                endpoints.clone(),
+                budget.clone(),
+                options,
+            ));
+        }
+
         let serving = self.runtime.spawn(async move {
             let at_socket = async {
                 if let Some(socket) = socket {
@@ -423,7 +458,7 @@ impl Port {
                 }
             };
             let at_port = http::serve(listeners, endpoints.clone(), protocols, budget.clone());
-            tokio::join!(at_port, at_socket);
+            tokio::join!(at_port, at_socket, join_all(at_urls));
         });
         self.state = State::Open(endpoint_sender, serving);
         Ok(())

@@ -18,6 +18,7 @@ use oxetcd_system::net::tls::{Acceptor, Connector, Error, Prepared, Trust};
 use oxetcd_system::net::{ProxyRule, roles};
 
 use super::managed::{ManagedTls, read_token};
+use crate::service::v3::JwtKey;
 
 /// A server's certificates and secrets, loaded at startup before any data is modified. Clones share their state.
 #[derive(Clone)]
@@ -143,6 +144,9 @@ impl Tls {
         tls.prepare()?;
 
         let mut warnings = tls.expiry_warnings();
+        if let Some(Err(error)) = config.etcd3.jwt.as_ref().map(JwtKey::open) {
+            warnings.push(error.to_string());
+        }
         read_token(config, |warning| warnings.push(warning))?;
         for outcome in check_certificate_usage(config) {
             warnings.extend(outcome?);

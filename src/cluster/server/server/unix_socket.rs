@@ -1,4 +1,4 @@
-//! The unix socket for clients on this host (`-unix-socket`).
+//! The unix sockets for clients on this host: that of `-unix-socket`, and those of etcd's client URLs.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use nix::unistd::{Group, chown};
 use tracing::warn;
 
-use oxetcd_system::config::UnixSocket;
+use oxetcd_system::config::{SocketUrl, UnixSocket};
 use oxetcd_system::host::Failure;
 
 #[derive(Debug, thiserror::Error)]
@@ -59,6 +59,22 @@ pub(super) fn open_configured(
         }
         opened => opened.map(Some),
     }
+}
+
+/// Opens the socket of a client URL. As in etcd, its mode follows from the umask.
+///
+/// # Errors
+///
+/// [`Failure::Other`]: the path is in use, or a system call fails.
+pub(super) fn open_url(url: &SocketUrl) -> Result<UnixListener, Failure> {
+    let open = || -> Result<UnixListener, SocketError> {
+        let system = |error| SocketError::System(url.path.clone(), error);
+        remove_abandoned(&url.path)?;
+        let listener = UnixListener::bind(&url.path).map_err(system)?;
+        listener.set_nonblocking(true).map_err(system)?;
+        Ok(listener)
+    };
+    open().map_err(|error| Failure::Other(format!("-listen-client-urls: {error}")))
 }
 
 /// Opens the socket with the configured mode and group, replacing a stale socket file if there is

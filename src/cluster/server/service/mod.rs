@@ -44,6 +44,7 @@ pub(crate) struct Service {
     pub(crate) started: Instant,
     watches: AtomicU64,
     tokens: v3::Tokens,
+    jwt_key: Option<v3::JwtKey>,
     pub(crate) passwords: users::passwords::Passwords,
     /// A lock that lets only one waiting request at a time poll for drain changes.
     drain_poller: tokio::sync::Mutex<()>,
@@ -108,13 +109,14 @@ impl Clock {
 impl Service {
     /// Creates the service for a member without managed TLS.
     pub(crate) fn new(handle: Handle, limits: V3Limits) -> Arc<Self> {
-        Self::with_tls(handle, limits, None)
+        Self::with_tls(handle, limits, None, None)
     }
 
     /// Creates the service. If `managed` is set, the member uses managed TLS and can enrol hosts.
     pub(crate) fn with_tls(
         handle: Handle,
         limits: V3Limits,
+        jwt_key: Option<v3::JwtKey>,
         managed: Option<(Arc<MemberTls>, Administration)>,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -129,6 +131,7 @@ impl Service {
             started: Instant::now(),
             turn_watchers: rollouts::turn_watch::TurnWatchers::default(),
             tokens: v3::Tokens::new(limits.token_ttl),
+            jwt_key,
             passwords: users::passwords::Passwords::default(),
         })
     }

@@ -1,6 +1,7 @@
 //! Stores the current and past versions of v3 keys, indexes changes by revision for watches, and
 //! frees old versions after a compaction.
 
+use std::cmp::Ordering;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
@@ -154,44 +155,44 @@ impl Versions {
         range: &'a KeyRange,
         revision: Revision,
     ) -> impl Iterator<Item = &'a Arc<KeyValue>> {
-        let unchanged = self.current(range);
-        let mut unchanged = unchanged
-            .filter(move |version| version.mod_revision <= revision)
-            .peekable();
-        let mut changed = within(&self.past, range)
-            .filter_map(move |(key, _)| self.superseded_at(key, revision))
-            .peekable();
+        self.scan(range, revision)
+            .filter_map(|(_, version)| version)
+    }
 
-        // Merge the two sorted sequences to keep the key order.
-        std::iter::from_fn(move || match (unchanged.peek(), changed.peek()) {
-            (Some(first), Some(second)) if first.key < second.key => unchanged.next(),
-            (_, Some(_)) => changed.next(),
-            (_, None) => unchanged.next(),
+    /// Returns each key in `range` that has any version, in key order, with the version that was current at `revision`.
+    ///
+    /// It also yields the keys that did not exist then, so that the caller can bound its work.
+    pub(super) fn scan<'a>(
+        &'a self,
+        range: &'a KeyRange,
+        revision: Revision,
+    ) -> impl Iterator<Item = (&'a Bytes, Option<&'a Arc<KeyValue>>)> {
+        let mut live = within(&self.live, range).peekable();
+        let mut past = within(&self.past, range).peekable();
+
+        // Merge the two sorted maps to keep the key order.
+        std::iter::from_fn(move || {
+            let order = match (live.peek(), past.peek()) {
+                (Some((first, _)), Some((second, _))) => first.cmp(second),
+                (Some(_), None) => Ordering::Less,
+                (None, _) => Ordering::Greater,
+            };
+            let (newest, older) = match order {
+                Ordering::Less => (live.next(), None),
+                Ordering::Equal => (live.next(), past.next()),
+                Ordering::Greater => (None, past.next()),
+            };
+
+            let key = newest.map(|(key, _)| key).or(older.map(|(key, _)| key))?;
+            let older = || older.map(|(_, versions)| versions);
+            let newest = newest.map(|(_, version)| version);
+            Some((key, choose_version(newest, older, revision)))
         })
     }
 
     /// Returns the version of a key that was current at `revision`.
     pub(super) fn get_at(&self, key: &[u8], revision: Revision) -> Option<&Arc<KeyValue>> {
-        let live = self.live.get(key);
-        live.filter(|version| version.mod_revision <= revision)
-            .or_else(|| self.superseded_at(key, revision))
-    }
-
-    /// Returns the version of a key that was current at `revision`, but only if it has since been overwritten or deleted.
-    fn superseded_at(&self, key: &[u8], revision: Revision) -> Option<&Arc<KeyValue>> {
-        let live = self.live.get(key);
-        if live.is_some_and(|version| version.mod_revision <= revision) {
-            return None;
-        }
-
-        let past = self.past.get(key)?;
-        // Find the position just after the last version at or before `revision`. A plain binary
-        // search could stop too early, because a key can have several versions in one revision. The
-        // tie-breakers 0 and 1 make the search pass all of them.
-        let (Ok(after) | Err(after)) =
-            past.binary_search_by(|version| (version.mod_revision, 0).cmp(&(revision, 1)));
-        past.get(after.checked_sub(1)?)
-            .filter(|version| !version.is_tombstone())
+        choose_version(self.live.get(key), || self.past.get(key), revision)
     }
 
     /// Returns whether `range` has more than `count` current keys. With `with_past`, also returns
@@ -200,6 +201,26 @@ impl Versions {
         self.current(range).nth(count).is_some()
             || with_past && within(&self.past, range).nth(count).is_some()
     }
+}
+
+/// Returns the version that was current at `revision`, given a key's live version and its past ones.
+fn choose_version<'a>(
+    live: Option<&'a Arc<KeyValue>>,
+    past: impl FnOnce() -> Option<&'a Vector<Arc<KeyValue>>>,
+    revision: Revision,
+) -> Option<&'a Arc<KeyValue>> {
+    if live.is_some_and(|version| version.mod_revision <= revision) {
+        return live;
+    }
+
+    let past = past()?;
+    // Find the position just after the last version at or before `revision`. A plain binary
+    // search could stop too early, because a key can have several versions in one revision. The
+    // tie-breakers 0 and 1 make the search pass all of them.
+    let (Ok(after) | Err(after)) =
+        past.binary_search_by(|version| (version.mod_revision, 0).cmp(&(revision, 1)));
+    past.get(after.checked_sub(1)?)
+        .filter(|version| !version.is_tombstone())
 }
 
 fn within<'a, V>(
@@ -521,20 +542,19 @@ impl Keyspace {
             .filter(|version| version.mod_revision < self.swept)
     }
 
-    /// Returns a hash of the v3 key versions from the last compaction up to `revision`. The cost is
-    /// proportional to the length of the history.
+    /// Returns a hash of the v3 keys as they were at `revision`. No compaction changes it. The cost is proportional to
+    /// the size of the keys.
     ///
     /// # Errors
     ///
     /// [`Error::Compacted`], [`Error::FutureRevision`]: the revision cannot be read.
-    pub fn hash_at(mut self, revision: Revision) -> Result<u64, Error> {
+    pub fn hash_at(&self, revision: Revision) -> Result<u64, Error> {
         self.check_readable(revision)?;
-        while self.swept < self.compacted {
-            self.sweep();
-        }
-
-        let later = self.changes.range(revision + 1..);
-        let later = later.flat_map(|(_, changes)| changes.iter());
-        Ok(later.fold(self.hash, |sum, version| sum.wrapping_sub(version.hash())))
+        let all = KeyRange {
+            key: Bytes::new(),
+            end: Bytes::from_static(&[0]),
+        };
+        let versions = self.versions.at(&all, revision);
+        Ok(versions.fold(0, |sum, version| version.hash().wrapping_add(sum)))
     }
 }

@@ -21,6 +21,7 @@ mod authorize;
 mod blocks;
 pub(super) mod codec;
 mod command;
+mod cursor;
 mod error;
 pub(super) mod image;
 mod keyspace;
@@ -48,6 +49,7 @@ pub(crate) use command::Submission;
 pub use command::{
     Compare, Delete, Op, OpResult, Operand, Operation, Put, Relation, Renewals, Reply, Txn,
 };
+pub use cursor::{Chunk, Progress, RangeCursor};
 pub use error::Error;
 pub use keyspace::{KeyValue, Keyspace, Revision};
 pub use lease::LeaseId;

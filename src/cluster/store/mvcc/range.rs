@@ -122,18 +122,27 @@ impl RangeView {
 }
 
 impl Range {
-    fn select<'a>(&self, found: impl Iterator<Item = &'a Arc<KeyValue>>) -> RangeResult {
-        let limit = usize::try_from(self.limit).ok().filter(|limit| *limit > 0);
-        let limit = limit.unwrap_or(usize::MAX);
-
-        let has_filter = [
+    /// Returns whether it selects keys by their revisions.
+    pub fn has_filter(&self) -> bool {
+        [
             self.min_mod_revision,
             self.max_mod_revision,
             self.min_create_revision,
             self.max_create_revision,
-        ] != [0; 4];
-        let is_key_order =
-            self.sort_target == SortTarget::Key && self.sort_order != SortOrder::Descend;
+        ] != [0; 4]
+    }
+
+    /// Returns whether it asks for the keys in ascending order.
+    pub fn is_in_key_order(&self) -> bool {
+        self.sort_target == SortTarget::Key && self.sort_order != SortOrder::Descend
+    }
+
+    fn select<'a>(&self, found: impl Iterator<Item = &'a Arc<KeyValue>>) -> RangeResult {
+        let limit = usize::try_from(self.limit).ok().filter(|limit| *limit > 0);
+        let limit = limit.unwrap_or(usize::MAX);
+
+        let has_filter = self.has_filter();
+        let is_key_order = self.is_in_key_order();
         // If the request has neither `sort_order` nor a revision filter, apply the limit before
         // sorting the keys by `sort_target`, as etcd does.
         let wanted = if self.count_only {

@@ -245,11 +245,12 @@ fn a_compaction_frees_memory_in_steps() {
     let mut run = Run::new();
     (0..10_000).for_each(|_| run.ok(put("a", "value", 0)));
     run.ok(Operation::Kv(delete("a", "")));
+    let hash = run.store.keyspace().hash_at(10_002);
+    assert_ne!(run.store.keyspace().hash_at(10_001), hash);
     run.ok(Operation::Compact(10_002));
     assert_eq!(run.read(10_001), Err(Error::Compacted));
-    let hash = run.store.keyspace().clone().hash_at(10_002);
     assert_eq!(run.pass(0), 3);
-    assert_eq!(run.store.keyspace().clone().hash_at(10_002), hash);
+    assert_eq!(run.store.keyspace().hash_at(10_002), hash);
     assert_eq!(run.store.keyspace().bytes(), 257, "only the deletion");
     let mut stream = WatchStream::new(Arc::default());
     watch(&mut stream, &run.store, span("a", ""), 10_001);

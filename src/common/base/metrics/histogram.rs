@@ -44,6 +44,15 @@ impl Histogram {
 }
 
 impl Distribution {
+    /// Returns the durations of both distributions.
+    #[must_use]
+    pub fn merged_with(self, other: Self) -> Self {
+        Self {
+            counts: std::array::from_fn(|bucket| self.counts[bucket] + other.counts[bucket]),
+            sum: self.sum + other.sum,
+        }
+    }
+
     /// Count a duration.
     pub fn add(&mut self, duration: Duration) {
         let nanos = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);

@@ -23,3 +23,6 @@ pub use nesting::{NESTING_MAX, RequestOp, ResponseOp};
 
 /// The release of etcd whose API is served. Clients parse its numbers, so it has no suffix.
 pub const VERSION: &str = "3.7.5";
+
+/// The cluster version and the storage version of that release. Tools take any other for an unfinished upgrade.
+pub const MINOR_VERSION: &str = "3.7.0";

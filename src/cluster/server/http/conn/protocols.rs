@@ -127,7 +127,7 @@ impl Protocols {
 }
 
 /// Returns the certificate of the client. It was verified, unless TLS is managed.
-fn certificate_of<S>(stream: &TlsStream<S>) -> Option<CertificateDer<'static>> {
+pub(super) fn certificate_of<S>(stream: &TlsStream<S>) -> Option<CertificateDer<'static>> {
     let (_, session) = stream.get_ref();
     session.peer_certificates()?.first().cloned()
 }

@@ -216,7 +216,7 @@ fn serve_http(
 }
 
 /// Logs a failed TLS handshake, once per client and minute: anyone may connect as often as they like.
-fn log_failed_handshake(client: io::Result<SocketAddr>, error: &io::Error) {
+pub(super) fn log_failed_handshake(client: io::Result<SocketAddr>, error: &io::Error) {
     static LOG_LIMIT: LogLimit<Option<IpAddr>> = LogLimit::new();
     let source = client.as_ref().ok().map(|client| network(client.ip()));
     let client = client.map_or_else(|_| "unknown".to_owned(), |client| client.to_string());

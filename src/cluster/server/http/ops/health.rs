@@ -34,16 +34,16 @@ pub(crate) enum EtcdCheck {
     DataCorruption,
     SerializableRead,
     LinearizableRead,
-    /// A check of etcd 3.6, which is only at its own URL.
     NonLearner,
 }
 
 impl EtcdCheck {
-    /// The checks of etcd 3.5's `/readyz`.
-    pub(crate) const ALL: [Self; 3] = [
+    /// The checks of etcd's `/readyz`.
+    pub(crate) const ALL: [Self; 4] = [
         Self::DataCorruption,
         Self::SerializableRead,
         Self::LinearizableRead,
+        Self::NonLearner,
     ];
 
     pub(crate) fn name(self) -> &'static str {
@@ -113,36 +113,69 @@ impl Check {
         }
     }
 
+    fn to_line(&self) -> String {
+        match &self.failure {
+            Some(why) => format!("[-]{} failed: {why}\n", self.name),
+            None => format!("[+]{} ok\n", self.name),
+        }
+    }
+
     fn with_etcd_reason(mut self, reason: &'static str) -> Self {
         self.etcd_reason = Some(reason);
         self
     }
 }
 
-/// Returns the checks of `/livez`: a restart may help if one fails.
-pub(crate) async fn live(api: &ApiState) -> Vec<Check> {
-    vec![if is_from_etcd3(api) {
-        EtcdCheck::SerializableRead.run(api).await
-    } else {
-        check_driver(api).await
-    }]
+/// Returns the response of `/livez`: a restart may help if it fails.
+pub(crate) async fn live(api: &ApiState, query: Option<&str>) -> Reply {
+    if is_from_etcd3(api) {
+        let checks = without_excluded(&[EtcdCheck::SerializableRead], query);
+        return run_etcd_checks(api, "livez", &checks, query).await;
+    }
+    record_and_reply("livez", &[check_driver(api).await], query)
 }
 
-/// Returns the checks of `/readyz`. A cluster that was formed from etcd 3 keeps etcd's, which pass while space is lacking:
-/// kubeadm restarts a member that does not become ready.
-pub(crate) async fn ready(api: &ApiState, query: Option<&str>) -> Vec<Check> {
-    if !is_from_etcd3(api) {
-        return check_service(api, query).await;
+/// Returns the response of `/readyz`. A cluster that was formed from etcd 3 keeps etcd's checks, which pass while space is
+/// lacking: kubeadm restarts a member that does not become ready.
+pub(crate) async fn ready(api: &ApiState, query: Option<&str>) -> Reply {
+    if is_from_etcd3(api) {
+        let checks = without_excluded(&EtcdCheck::ALL, query);
+        return run_etcd_checks(api, "readyz", &checks, query).await;
     }
-    let mut checks = Vec::new();
-    for check in EtcdCheck::ALL {
-        checks.push(if is_excluded(query, check.name()) {
-            Check::new(check.name(), None::<String>)
-        } else {
-            check.run(api).await
-        });
-    }
+    record_and_reply("readyz", &check_service(api, query).await, query)
+}
+
+fn without_excluded(checks: &[EtcdCheck], query: Option<&str>) -> Vec<EtcdCheck> {
+    let checks = checks.iter().copied();
     checks
+        .filter(|check| !is_excluded(query, check.name()))
+        .collect()
+}
+
+/// Runs checks of etcd, and responds as etcd does: it lists them all if one fails, or with the query `verbose`.
+pub(crate) async fn run_etcd_checks(
+    api: &ApiState,
+    kind: &str,
+    checks: &[EtcdCheck],
+    query: Option<&str>,
+) -> Reply {
+    let mut lines = String::new();
+    let mut passed = true;
+    for check in checks {
+        let result = check.run(api).await;
+        record(kind, &result);
+        passed &= result.failure.is_none();
+        lines.push_str(&result.to_line());
+    }
+
+    let text = if !passed {
+        format!("{lines}\n")
+    } else if is_verbose(query) {
+        format!("{lines}ok\n")
+    } else {
+        "ok\n".to_owned()
+    };
+    reply::checked(passed, text)
 }
 
 fn is_from_etcd3(api: &ApiState) -> bool {
@@ -270,39 +303,49 @@ fn check_store(api: &ApiState, query: Option<&str>) -> [Check; 2] {
 }
 
 /// Adds the checks of a member to the metrics, and returns their response.
-pub(crate) fn record_and_reply(kind: &str, checks: &[Check], query: Option<&str>) -> Reply {
-    for check in checks.iter().filter(|one| !is_excluded(query, one.name)) {
-        let has_passed = check.failure.is_none();
-        let status = if has_passed { "success" } else { "error" };
-        rare::set(
-            "etcd_server_healthcheck",
-            &[check.name, kind],
-            has_passed.into(),
-        );
-        rare::count(
-            "etcd_server_healthchecks_total",
-            &[check.name, status, kind],
-        );
+fn record_and_reply(kind: &str, checks: &[Check], query: Option<&str>) -> Reply {
+    for check in checks
+        .iter()
+        .filter(|check| !is_excluded(query, check.name))
+    {
+        record(kind, check);
     }
     to_reply(kind, checks, query)
 }
 
+fn record(kind: &str, check: &Check) {
+    let has_passed = check.failure.is_none();
+    let status = if has_passed { "success" } else { "error" };
+    rare::set(
+        "etcd_server_healthcheck",
+        &[check.name, kind],
+        has_passed.into(),
+    );
+    rare::count(
+        "etcd_server_healthchecks_total",
+        &[check.name, status, kind],
+    );
+}
+
+fn is_verbose(query: Option<&str>) -> bool {
+    let mut parameters = query.unwrap_or_default().split('&');
+    parameters.any(|parameter| parameter.split('=').next() == Some("verbose"))
+}
+
 /// Returns the response for `checks`: with the query `verbose` all of them, otherwise those that failed.
 pub(crate) fn to_reply(name: &str, checks: &[Check], query: Option<&str>) -> Reply {
-    let mut queries = query.unwrap_or_default().split('&');
-    let is_verbose = queries.any(|query| query.split('=').next() == Some("verbose"));
     let mut text = String::new();
     let mut passed = true;
-    for Check { name, failure, .. } in checks {
-        let is_excluded = is_excluded(query, name);
-        match failure {
-            Some(why) if !is_excluded => {
+    for check in checks {
+        let is_excluded = is_excluded(query, check.name);
+        match check.failure {
+            Some(_) if !is_excluded => {
                 passed = false;
-                text.push_str(&format!("[-]{name} failed: {why}\n"));
+                text.push_str(&check.to_line());
             }
-            _ if !is_verbose => {}
-            _ if is_excluded => text.push_str(&format!("[+]{name} excluded: ok\n")),
-            _ => text.push_str(&format!("[+]{name} ok\n")),
+            _ if !is_verbose(query) => {}
+            _ if is_excluded => text.push_str(&format!("[+]{} excluded: ok\n", check.name)),
+            _ => text.push_str(&check.to_line()),
         }
     }
     text.push_str(&if passed {

@@ -245,6 +245,10 @@ fn sample_driver(sample: &mut Sample, metrics: &Metrics, now: Duration) {
     }
     for (name, histogram) in [
         ("etcd_disk_wal_fsync_duration_seconds", &metrics.log_writes),
+        (
+            "etcd_disk_backend_commit_duration_seconds",
+            &metrics.log_writes,
+        ),
         ("etcd_disk_wal_write_duration_seconds", &*WAL_WRITES),
         ("oxetcd_apply_duration_seconds", &metrics.applies),
         ("oxetcd_snapshot_duration_seconds", &metrics.snapshots),

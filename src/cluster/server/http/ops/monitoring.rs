@@ -34,7 +34,6 @@ impl MonitoringRoute {
             "/readyz" => Some(Self::Ready),
             "/health" => Some(Self::Health),
             "/livez/serializable_read" => Some(Self::LiveCheck),
-            "/readyz/non_learner" => Some(Self::ReadyCheck(EtcdCheck::NonLearner)),
             _ => {
                 let name = path.strip_prefix("/readyz/")?;
                 let mut checks = EtcdCheck::ALL.into_iter();
@@ -55,17 +54,14 @@ pub(crate) async fn member<B>(
     let query = request.uri().query();
     match endpoint {
         MonitoringRoute::Metrics => metrics::member(api, request.headers()).await,
-        MonitoringRoute::Live => health::record_and_reply("livez", &health::live(api).await, query),
-        MonitoringRoute::Ready => {
-            health::record_and_reply("readyz", &health::ready(api, query).await, query)
-        }
+        MonitoringRoute::Live => health::live(api, query).await,
+        MonitoringRoute::Ready => health::ready(api, query).await,
         MonitoringRoute::Health => health::health(api, query).await,
         MonitoringRoute::LiveCheck => {
-            let check = EtcdCheck::SerializableRead.run(api).await;
-            health::record_and_reply("livez", &[check], query)
+            health::run_etcd_checks(api, "livez", &[EtcdCheck::SerializableRead], query).await
         }
         MonitoringRoute::ReadyCheck(check) => {
-            health::record_and_reply("readyz", &[check.run(api).await], query)
+            health::run_etcd_checks(api, "readyz", &[check], query).await
         }
     }
 }

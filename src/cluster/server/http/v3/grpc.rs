@@ -118,7 +118,7 @@ async fn call(
     let responses = session.call(method, format, head, requests).await?;
     let untimed_bytes = match &responses {
         Payload::One(response) if is_untimed(session, response) => return Ok(responses),
-        Payload::Many(_) if method.path != "/etcdserverpb.Maintenance/Snapshot" => PIECE_BYTES,
+        Payload::Many(_) if !method.is_download() => PIECE_BYTES,
         Payload::One(_) | Payload::Many(_) => 0,
     };
     let limit = session.policy().limits.write;

@@ -21,6 +21,7 @@ use tonic::{Code, Status};
 use tracing::trace;
 
 use oxetcd_base::access::Principal;
+use oxetcd_base::proto::{MINOR_VERSION, VERSION};
 use oxetcd_system::config::V3Limits;
 use oxetcd_system::limits::{Client, Resource, Share};
 
@@ -66,10 +67,8 @@ pub(super) enum Payload {
 
 /// Returns the response to `/version` at the v3 address.
 pub(super) fn version() -> Reply {
-    let server = oxetcd_base::proto::VERSION;
-    let minor = server.rsplit_once('.').map_or(server, |(minor, _)| minor);
     reply::json(format!(
-        r#"{{"etcdserver":"{server}","etcdcluster":"{minor}.0"}}"#
+        r#"{{"etcdserver":"{VERSION}","etcdcluster":"{MINOR_VERSION}","storage":"{MINOR_VERSION}"}}"#
     ))
 }
 
@@ -360,11 +359,13 @@ impl Session {
             },
             client: self.client.clone(),
             unsent: match method.handler {
-                Handler::Unary(_) | Handler::ServerStream(_) => self.unsent.clone(),
-                // A proxy's connection carries the watches of many clients, and one that stalls must not delay the others.
-                Handler::Bidirectional(_) if caller::is_proxied(&head.headers) => {
+                // A proxy's connection carries the streams of many clients, and one that stalls must not delay the others.
+                Handler::ServerStream(_) | Handler::Bidirectional(_)
+                    if caller::is_proxied(&head.headers) =>
+                {
                     UnsentBytes::default()
                 }
+                Handler::Unary(_) | Handler::ServerStream(_) => self.unsent.clone(),
                 Handler::Bidirectional(_) => {
                     self.unsent_events.get_or_init(UnsentBytes::default).clone()
                 }

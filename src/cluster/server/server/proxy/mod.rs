@@ -28,7 +28,7 @@ use super::exposure::warn_of_public_ports;
 use super::port_setup::connection_policy;
 use super::reporting::{self, WorkerReports};
 use super::stale_peers::{Host, StalePeers};
-use super::{Port, Tls, monitoring, unix_socket};
+use super::{Port, Tls, monitoring};
 use crate::http::proxy::{ProxyApi, ProxyRenewals, Route, Upstream};
 use crate::http::{self, Endpoint, Protocols};
 use enrolment::Enrolment;
@@ -75,8 +75,7 @@ impl Proxy {
         )
         .await?;
         let client = client.for_clients(&config).await;
-        let socket = unix_socket::open_configured(config.unix_socket.as_ref())?;
-        let mut client = client.with_socket(socket);
+        let mut client = client.with_sockets(&config)?;
         client.reserve_v3(&config).await?;
 
         let directory = bootstrap::open_for_proxy(&config, &tls.access)?;

@@ -16,6 +16,8 @@ pub(crate) enum AdminError {
     AuthNotEnabled,
     #[error("etcdserver: authentication failed, invalid user ID or password")]
     AuthFailed,
+    #[error("etcdserver: revision of auth store is old")]
+    OldRevision,
     #[error("etcdserver: invalid auth management")]
     InvalidAuthManagement,
     #[error("etcdserver: root user does not exist")]

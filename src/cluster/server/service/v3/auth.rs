@@ -14,6 +14,8 @@ use crate::service::{Service, ServiceError};
 /// The access level that a v3 call requires.
 #[derive(Clone, Copy)]
 pub(crate) enum Restriction {
+    /// Anyone, even without a user.
+    Anyone,
     /// Any authenticated user, or anyone if access control is off.
     User,
     /// Users with the role `root`, or anyone if access control is off.
@@ -29,11 +31,14 @@ impl Restriction {
     /// Checks that `caller` meets this restriction. Also fails if the cluster does not serve the v3
     /// API.
     pub(crate) fn check(self, store: &Store, caller: &Principal) -> Result<(), Error> {
-        let is_root = store.rights(caller)?.is_all();
+        let is_root = |caller| store.rights(caller).map(|rights| rights.is_all());
         let is_admitted = match self {
-            Self::User => true,
-            Self::Root => is_root,
-            Self::Administrator { is_trusted } => is_root && (is_trusted || store.access().enabled),
+            Self::Anyone => store.rights(&Principal::Root).map(|_| true)?,
+            Self::User => store.rights(caller).map(|_| true)?,
+            Self::Root => is_root(caller)?,
+            Self::Administrator { is_trusted } => {
+                is_root(caller)? && (is_trusted || store.access().enabled)
+            }
         };
         if is_admitted {
             Ok(())
@@ -82,20 +87,22 @@ impl Service {
     ) -> Result<Principal, AdminError> {
         let verify = || {
             let rules = self.rules();
-            let caller = self.tokens.verify((token, usage), &rules, now());
-            if caller.is_none() && !rules.enabled {
-                return Some(Principal::Anonymous);
+            let own = self.tokens.verify((token, usage), &rules, now());
+            match (own, &self.jwt_key) {
+                (Some(caller), _) => Ok(caller),
+                (None, _) if !rules.enabled => Ok(Principal::Anonymous),
+                (None, Some(key)) => key.verify(token, &rules, now()),
+                (None, None) => Err(Error::InvalidToken.into()),
             }
-            caller
         };
-        if let Some(caller) = verify() {
+        if let Ok(caller) = verify() {
             return Ok(caller);
         }
 
         // Catch up with the leader and retry. Another member may have issued the token after a
         // password change that this member has not applied yet.
         self.barrier().await?;
-        Ok(verify().ok_or(Error::InvalidToken)?)
+        verify()
     }
 
     /// Enables or disables access control. Succeeds if it is already in the requested state.
@@ -209,9 +216,17 @@ impl Service {
         store.access().roles.contains_key(GUEST) && !store.grants().0.contains_key(GUEST)
     }
 
-    /// Returns the sorted names of all roles.
+    /// Returns the sorted names of the roles. Omits `guest` while it has no permission and no user, because oxetcd creates
+    /// that role by itself, and a client of etcd 3 expects only its own.
     pub(crate) fn list_roles(&self) -> Vec<String> {
-        self.rules().roles.keys().cloned().collect()
+        let rules = self.rules();
+        let is_guest_unused = self.has_implicit_guest()
+            && rules.roles.get(GUEST) == Some(&Permissions::default())
+            && !rules.users.values().any(|user| user.roles.contains(GUEST));
+
+        let mut names: Vec<String> = rules.roles.keys().cloned().collect();
+        names.retain(|name| name != GUEST || !is_guest_unused);
+        names
     }
 
     /// Revokes a role from its users and then removes it. This order lets a call that failed halfway be retried.

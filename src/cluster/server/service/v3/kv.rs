@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use oxetcd_base::access::Principal;
 use oxetcd_replication::consensus::Refused;
-use oxetcd_store::mvcc::{Op, OpResult, Operation, Reply, Revision};
+use oxetcd_store::mvcc::{Chunk, Op, OpResult, Operation, Progress, RangeCursor, Reply, Revision};
 
 use super::{Header, Service, V3Error};
 
@@ -44,6 +44,25 @@ impl Service {
         match self.submit(caller, &Operation::Kv(op)).await? {
             (Reply::Kv(result), header) => Ok((result, header)),
             (Reply::Ttl(_) | Reply::Done, _) => unreachable!("an operation on keys has a result"),
+        }
+    }
+
+    /// Fills `chunk` with the next keys of `cursor`, and returns whether they are the last. The thread serves other
+    /// requests between the steps.
+    pub(crate) async fn read_chunk(
+        &self,
+        caller: &Principal,
+        cursor: &mut RangeCursor,
+        chunk: &mut Chunk,
+    ) -> Result<bool, V3Error> {
+        loop {
+            let (progress, _) =
+                self.inspect(|applied| cursor.step(&applied.store, caller, chunk))?;
+            match progress {
+                Progress::Paused => tokio::task::yield_now().await,
+                Progress::Full => return Ok(false),
+                Progress::Ended => return Ok(true),
+            }
         }
     }
 

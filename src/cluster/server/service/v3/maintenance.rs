@@ -19,7 +19,7 @@ const TRANSFER_INTERVAL: Duration = Duration::from_millis(20);
 const TRANSFER_WAIT_MAX: Duration = Duration::from_secs(7);
 
 impl Service {
-    /// Returns a hash of all versions of the v3 keys up to `revision`, where 0 means the current
+    /// Returns a hash of the v3 keys as they were at `revision`, where 0 means the current
     /// revision. Also returns the revision of the last compaction.
     pub(crate) async fn hash_keys(
         &self,

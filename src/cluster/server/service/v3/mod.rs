@@ -3,7 +3,7 @@
 //! - `kv`: ranges, writes, transactions and compaction.
 //! - `lease`: granting, renewing and revoking leases.
 //! - `watch`: watch streams.
-//! - `auth`, `token`: users, roles and logins.
+//! - `auth`, `token`, `jwt`: users, roles and logins.
 //! - `cluster`: the addresses of members.
 //! - `maintenance`: store hashes and leadership transfers.
 //! - `concurrency`: locks and elections, built on keys, leases and watches.
@@ -18,6 +18,7 @@ mod cluster;
 mod compactor;
 mod concurrency;
 mod error;
+mod jwt;
 mod kv;
 mod lease;
 mod maintenance;
@@ -31,6 +32,7 @@ pub(crate) use auth::Restriction;
 pub(crate) use cluster::list_client_urls;
 pub(crate) use concurrency::Observer;
 pub(crate) use error::V3Error;
+pub(crate) use jwt::{JwtKey, to_auth_revision};
 pub(crate) use lease::Renewed;
 pub(crate) use queue::First;
 pub(crate) use token::TokenUse;

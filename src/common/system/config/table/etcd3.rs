@@ -1,4 +1,4 @@
-//! The options of etcd 3.4 to 3.6, each with its outcome. The table in the documentation is generated from this one.
+//! The options of etcd 3.4 to 3.7, each with its outcome. The table in the documentation is generated from this one.
 
 use Outcome::{Honoured, NoEffect, Refused, Same};
 
@@ -140,7 +140,7 @@ pub(crate) static OPTIONS: &[Etcd3Option] = &[
 
     value("config-file", Honoured("etcd's YAML file, which replaces etcd's flags and variables.")),
     value("wal-dir", Honoured("Where etcd's log is read. Ours is in the data directory.")),
-    value("listen-client-urls", Honoured("Any number of `http` and `https` URLs.")),
+    value("listen-client-urls", Honoured("Any number of `http`, `https`, `unix` and `unixs` URLs.")),
     value("listen-client-http-urls", Honoured("Further client URLs. All of them serve both HTTP and gRPC.")),
     value("listen-peer-urls", Honoured("Any number of `http` and `https` URLs. Links are encrypted at both.")),
     value("listen-metrics-urls", Honoured("`https` has the certificate and the CA of the client port.")),
@@ -165,7 +165,7 @@ pub(crate) static OPTIONS: &[Etcd3Option] = &[
     value("tls-max-version", Honoured("The same. Links between members are always TLS 1.3.")),
     value("cipher-suites", Honoured("For TLS 1.2. Of the listed suites, those with ECDHE and GCM or ChaCha20 are used.")),
     value("host-whitelist", Honoured("HTTP requests without TLS for any other host get 421.")),
-    value("auth-token", Honoured("Only `ttl=`. Tokens are always signed by the cluster, and are not JWTs.")),
+    value("auth-token", Honoured("With `jwt`, members accept the JWTs that its key has signed. Their own tokens last for `ttl=`, and are not JWTs.")),
     value("auth-token-ttl", Honoured("The seconds for which an unused token lasts.")),
     switch("enable-v2", Honoured("Serves the v2 API at the client URLs.")),
     switch("enable-grpc-gateway", Honoured("On by default.")),

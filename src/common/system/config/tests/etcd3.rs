@@ -190,7 +190,16 @@ fn each_refusal_names_its_option_and_the_cause() {
         ("--listen-client-url x", "did you mean -listen-client-urls?"),
         ("-v grpc-proxy start", "run a worker instead"),
         ("--listen-client-urls=10.0.0.1:2379", "has no scheme"),
-        ("--listen-client-urls=unix://socket:1", "-unix-socket"),
+        ("--listen-peer-urls=unix://socket:1", "only client URLs"),
+        ("--listen-client-urls=unix://", "has no path"),
+        (
+            "--listen-client-urls=unix://a,unixs://a",
+            "both unix and unixs",
+        ),
+        (
+            "--listen-client-urls=unixs://a",
+            "neither cert-file nor auto-tls",
+        ),
         (
             "--listen-client-urls=http://0.0.0.0:1,https://10.0.0.1:1",
             "both http and https",

@@ -88,6 +88,12 @@ impl Merged {
                 one,
             ),
             (
+                is_member && !config.etcd3.client_sockets.is_empty(),
+                tls,
+                "cannot be combined with a unix or unixs URL",
+                "-unix-socket for the clients on this host",
+            ),
+            (
                 is_member && config.is_etcd3 && has_plain_url(config),
                 tls,
                 "cannot be combined with an http URL",

@@ -15,7 +15,7 @@ pub enum Listen {
         /// The port; 0 for one chosen by the system.
         port: u16,
     },
-    /// These addresses, at least one.
+    /// These addresses. Only a client port with unix sockets may have none.
     At(Vec<Address>),
 }
 

@@ -1,6 +1,7 @@
 //! The settings that only etcd 3 has options for, and its durations.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use tracing::Level;
@@ -9,6 +10,7 @@ use oxetcd_base::cluster::Address;
 use oxetcd_base::cluster::reconfiguration::LEARNERS_DEFAULT;
 
 use super::tls_policy::TlsPolicy;
+use super::urls::SocketUrl;
 use super::{DURATION_MAX, InvalidValue, invalid, parse_count};
 
 /// The settings that only etcd 3 has options for. The default is that of a member without those options.
@@ -16,8 +18,10 @@ use super::{DURATION_MAX, InvalidValue, invalid, parse_count};
 pub struct Etcd3Settings {
     pub client_tls: TlsPolicy,
     pub peer_tls: TlsPolicy,
-    /// The advertised client URLs, sorted, if there are several.
+    /// The advertised client URLs, sorted, if there are several or one is of a socket.
     pub client_urls: Vec<String>,
+    /// The unix sockets among the URLs at which the client port listens.
+    pub client_sockets: Vec<SocketUrl>,
     /// The listen addresses of the client port that have no TLS, even if the port has a certificate.
     pub plain_clients: Vec<Address>,
     /// The same for the peer port.
@@ -30,6 +34,8 @@ pub struct Etcd3Settings {
     pub has_gateway: bool,
     /// The hosts that HTTP requests without TLS may be for; empty for any.
     pub host_whitelist: Vec<String>,
+    /// The parameters of `auth-token jwt`.
+    pub jwt: Option<JwtOptions>,
     pub limits: V3Limits,
     pub auto_compaction: Option<AutoCompaction>,
     /// The lowest level that is logged, unless `-v` asks for more.
@@ -44,6 +50,8 @@ impl Default for Etcd3Settings {
             client_tls: TlsPolicy::default(),
             peer_tls: TlsPolicy::default(),
             client_urls: Vec::new(),
+            client_sockets: Vec::new(),
+            jwt: None,
             plain_clients: Vec::new(),
             plain_peers: Vec::new(),
             has_certificate_users: true,
@@ -56,6 +64,14 @@ impl Default for Etcd3Settings {
             values: BTreeMap::new(),
         }
     }
+}
+
+/// The algorithm and the key files with which JWTs are verified.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JwtOptions {
+    pub sign_method: String,
+    pub public_key: Option<PathBuf>,
+    pub private_key: Option<PathBuf>,
 }
 
 /// The limits of v3 calls. A member applies them to its own clients, before anything enters the log.

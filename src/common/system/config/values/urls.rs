@@ -1,6 +1,7 @@
 //! etcd's lists of URLs.
 
 use std::net::{IpAddr, ToSocketAddrs};
+use std::path::PathBuf;
 
 use oxetcd_base::cluster::Address;
 use oxetcd_base::util::redact::excerpt;
@@ -9,6 +10,61 @@ use super::{InvalidValue, invalid, split_list};
 
 const EXPECTED: &str = "URLs such as http://10.0.0.1:2379,https://127.0.0.1:2379";
 
+/// A `unix://PATH` or `unixs://PATH` URL. As in etcd, a relative path starts at the working directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SocketUrl {
+    pub path: PathBuf,
+    pub tls: bool,
+}
+
+impl SocketUrl {
+    pub fn url(&self) -> String {
+        let scheme = if self.tls { "unixs" } else { "unix" };
+        format!("{scheme}://{}", self.path.display())
+    }
+}
+
+/// Parses a list of client URLs, of which `parse_others` gets those that are not of sockets.
+pub(crate) fn parse_client_urls(
+    text: &str,
+    parse_others: fn(&str) -> Result<Vec<Address>, InvalidValue>,
+) -> Result<(Vec<Address>, Vec<SocketUrl>), InvalidValue> {
+    let mut sockets: Vec<SocketUrl> = Vec::new();
+    let mut others = Vec::new();
+    for url in split_list(text)? {
+        let Some((scheme @ ("unix" | "unixs"), path)) = url.split_once("://") else {
+            others.push(url);
+            continue;
+        };
+        if path.is_empty() {
+            return invalid(
+                format!("contains {url:?}, which has no path"),
+                "unix://PATH",
+            );
+        }
+
+        let socket = SocketUrl {
+            path: PathBuf::from(path),
+            tls: scheme == "unixs",
+        };
+        match sockets.iter().find(|other| other.path == socket.path) {
+            None => sockets.push(socket),
+            Some(other) if other.tls == socket.tls => {}
+            Some(_) => {
+                return invalid(
+                    format!("has both unix and unixs at {:?}", excerpt(path)),
+                    "another path for one of them",
+                );
+            }
+        }
+    }
+
+    if others.is_empty() && !sockets.is_empty() {
+        return Ok((Vec::new(), sockets));
+    }
+    Ok((parse_others(&others.join(","))?, sockets))
+}
+
 /// Parses a comma-separated list of at least one `http` or `https` URL.
 pub(crate) fn parse_urls(text: &str) -> Result<Vec<Address>, InvalidValue> {
     let parse = |url: &str| {
@@ -16,7 +72,7 @@ pub(crate) fn parse_urls(text: &str) -> Result<Vec<Address>, InvalidValue> {
         match url.split_once("://") {
             Some(("unix" | "unixs", _)) => invalid(
                 problem("is not supported"),
-                "http and https URLs; -unix-socket PATH serves clients at unix://PATH, without TLS",
+                "http and https URLs, because only client URLs may be sockets",
             ),
             Some(_) => Address::parse(url).or_else(|error| invalid(problem(&error.what), EXPECTED)),
             None => invalid(problem("has no scheme"), EXPECTED),

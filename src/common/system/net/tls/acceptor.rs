@@ -231,6 +231,14 @@ impl Acceptor {
         alpn: Alpn,
         stream: tokio::net::TcpStream,
     ) -> io::Result<server::TlsStream<tokio::net::TcpStream>> {
+        self.negotiate(alpn, stream).await
+    }
+
+    /// Does the same as [`Acceptor::accept_with`] for any kind of stream.
+    pub async fn negotiate<S>(&self, alpn: Alpn, stream: S) -> io::Result<server::TlsStream<S>>
+    where
+        S: AsyncRead + AsyncWrite + Unpin,
+    {
         let current = self.current();
         let acceptor = match alpn {
             Alpn::None => current.acceptor,

@@ -15,7 +15,8 @@ use crate::config::validate::proxy::parse_mode;
 use crate::config::values::address::{Listen, PortAddress};
 use crate::config::values::initial_cluster::{InitialCluster, split_members};
 use crate::config::values::urls::{
-    choose_advertised, compare_places, is_same_place, parse_listen_urls, parse_peer_url, parse_urls,
+    SocketUrl, choose_advertised, compare_places, is_same_place, parse_client_urls,
+    parse_listen_urls, parse_peer_url, parse_urls,
 };
 use crate::config::values::{InvalidValue, expand_name, has_specifier, invalid};
 
@@ -34,6 +35,8 @@ struct Urls {
     source: Source,
     advertised: Address,
     listen: Vec<Address>,
+    /// The further URLs at which it listens.
+    sockets: Vec<SocketUrl>,
 }
 
 /// The options of ours that the URLs of a port replace, its certificate, and etcd's default port.
@@ -61,14 +64,21 @@ const PEER: PortOptions = PortOptions {
 /// A value with the option that has set it.
 type Sourced<T> = Option<(Source, T)>;
 
+/// The URLs of an option for clients: those of the network, and those of sockets.
+type ClientUrls = (Vec<Address>, Vec<SocketUrl>);
+
 impl Translation {
     /// Reads the URLs, and sets our addresses and peers.
     pub(super) fn translate_addresses(&mut self) -> Result<(), ConfigError> {
-        let advertised = self.read("advertise-client-urls", parse_urls)?;
+        let advertised = self.read_advertised_clients()?;
         let advertised =
-            advertised.and_then(|(source, urls)| Some((source, choose_advertised(urls)?)));
-        self.addresses.client =
-            self.set_port(&CLIENT, advertised, self.read_client_listeners()?)?;
+            advertised.and_then(|(source, (urls, _))| Some((source, choose_advertised(urls)?)));
+        let (listen, sockets) = match self.read_client_listeners()? {
+            Some((source, (urls, sockets))) => (Some((source, urls)), sockets),
+            None => (None, Vec::new()),
+        };
+        let client = self.set_port(&CLIENT, advertised, listen)?;
+        self.addresses.client = client.map(|urls| Urls { sockets, ..urls });
 
         let listen = self.read("listen-peer-urls", parse_listen_urls)?;
         let mut advertised = self.read("initial-advertise-peer-urls", parse_peer_url)?;
@@ -100,12 +110,19 @@ impl Translation {
         Ok(source.zip(self.layer.get_etcd(name, parse)?))
     }
 
-    fn read_client_listeners(&self) -> Result<Sourced<Vec<Address>>, ConfigError> {
-        let for_grpc = self.read("listen-client-urls", parse_listen_urls)?;
+    fn read_advertised_clients(&self) -> Result<Sourced<ClientUrls>, ConfigError> {
+        self.read("advertise-client-urls", |text| {
+            parse_client_urls(text, parse_urls)
+        })
+    }
+
+    fn read_client_listeners(&self) -> Result<Sourced<ClientUrls>, ConfigError> {
+        let parse = |text: &str| parse_client_urls(text, parse_listen_urls);
+        let for_grpc = self.read("listen-client-urls", parse)?;
         let first = self.layer.find_etcd("listen-client-urls");
         let first = first.map_or("http://localhost:2379", |(_, text)| text);
         let both = self.read("listen-client-http-urls", |text| {
-            parse_listen_urls(&format!("{first},{text}"))
+            parse(&format!("{first},{text}"))
         })?;
         Ok(both.or(for_grpc))
     }
@@ -144,6 +161,7 @@ impl Translation {
             source,
             advertised,
             listen,
+            sockets: Vec::new(),
         }))
     }
 
@@ -328,10 +346,15 @@ impl Translation {
         notes: &mut Vec<String>,
     ) -> Result<(), ConfigError> {
         let settings = &mut config.etcd3;
-        if let Some((_, urls)) = self.read("advertise-client-urls", parse_urls)?
-            && urls.len() > 1
+        let (advertised, sockets) = match (self.read_advertised_clients()?, &self.addresses.client)
         {
-            settings.client_urls = urls.iter().map(Address::url).collect();
+            (Some((_, urls)), _) => urls,
+            (None, Some(urls)) if urls.listen.is_empty() => (Vec::new(), urls.sockets.clone()),
+            (None, _) => ClientUrls::default(),
+        };
+        if advertised.len() > 1 || !sockets.is_empty() {
+            let urls = advertised.iter().map(Address::url);
+            settings.client_urls = urls.chain(sockets.iter().map(SocketUrl::url)).collect();
             settings.client_urls.sort();
         }
         let is_managed = config.managed.is_on && config.proxy.is_none();
@@ -344,6 +367,7 @@ impl Translation {
                 urls.check_schemes(has_client_files, is_generated, "")?;
             }
             (config.client, settings.plain_clients) = urls.to_port();
+            settings.client_sockets.clone_from(&urls.sockets);
         }
         if let Some(urls) = self
             .addresses
@@ -371,7 +395,7 @@ impl Translation {
             } else if let Some(url) =
                 listen_has_https.filter(|_| !has_client_files && !settings.client_tls.is_generated)
             {
-                return Err(lacks_certificate(source, url, ""));
+                return Err(lacks_certificate(source, url.url(), ""));
             }
             has_https |= listen_has_https.is_some();
             config.metrics = Some(Listen::At(listen));
@@ -404,8 +428,17 @@ impl Translation {
 }
 
 impl Urls {
+    /// Lists the URLs at which it listens, each with whether it has TLS.
+    fn list(&self) -> impl Iterator<Item = (String, bool)> {
+        let sockets = self.sockets.iter().map(|socket| (socket.url(), socket.tls));
+        self.listen
+            .iter()
+            .map(|url| (url.url(), url.tls))
+            .chain(sockets)
+    }
+
     fn has_https(&self) -> bool {
-        self.listen.iter().any(|url| url.tls)
+        self.list().any(|(_, has_tls)| has_tls)
     }
 
     /// Checks that `https` has a certificate, and that configured certificates are used.
@@ -415,12 +448,12 @@ impl Urls {
         is_generated: bool,
         prefix: &str,
     ) -> Result<(), ConfigError> {
-        match self.listen.iter().find(|url| url.tls) {
-            Some(url) if !has_files && !is_generated => {
+        match self.list().find(|(_, has_tls)| *has_tls) {
+            Some((url, _)) if !has_files && !is_generated => {
                 Err(lacks_certificate(self.source.clone(), url, prefix))
             }
             None if has_files => {
-                let urls: Vec<String> = self.listen.iter().map(Address::url).collect();
+                let urls: Vec<String> = self.list().map(|(url, _)| url).collect();
                 let problem = InvalidValue {
                     what: format!("has no https URL, so {prefix}cert-file would protect nothing"),
                     expected: if prefix.is_empty() {
@@ -453,12 +486,12 @@ impl Urls {
     }
 }
 
-fn lacks_certificate(source: Source, url: &Address, prefix: &str) -> ConfigError {
+fn lacks_certificate(source: Source, url: String, prefix: &str) -> ConfigError {
     let problem = InvalidValue {
         what: format!("uses https, but neither {prefix}cert-file nor {prefix}auto-tls is set"),
         expected: "http, or a certificate and its key",
     };
-    ConfigError::invalid(source, url.url(), problem)
+    ConfigError::invalid(source, url, problem)
 }
 
 pub(crate) fn parse_initial_cluster(text: &str) -> Result<InitialCluster<Address>, InvalidValue> {

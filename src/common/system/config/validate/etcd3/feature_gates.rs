@@ -1,18 +1,20 @@
-//! The `feature-gates` of etcd 3.6.
+//! The `feature-gates` of etcd 3.7.
 
 use oxetcd_base::util::redact::excerpt;
 
 use crate::config::sources::protection;
 use crate::config::values::{InvalidValue, invalid, parse_bool};
 
-/// The gates that tune etcd's storage, or ask for what members always do.
-const NEEDLESS: [&str; 8] = [
+/// The gates that tune etcd's storage and its queue of requests, or ask for what members always do.
+const NEEDLESS: [&str; 10] = [
     "AllAlpha",
     "AllBeta",
     "CompactHashCheck",
+    "FastLeaseKeepAlive",
     "InitialCorruptCheck",
     "LeaseCheckpoint",
     "LeaseCheckpointPersist",
+    "PriorityRequest",
     "StopGRPCServiceOnDefrag",
     "TxnModeWriteWithSharedBuffer",
 ];
@@ -30,14 +32,14 @@ pub(super) fn check(text: &str) -> Result<Vec<String>, InvalidValue> {
             _ if protection::describe(name, "true").is_some() => {
                 return invalid(
                     format!("has the unknown security gate {shown:?}"),
-                    "only gates of etcd 3.6",
+                    "only gates of etcd 3.7",
                 );
             }
             (_, Err(_)) => "expected NAME=true or NAME=false",
             ("SetMemberLocalAddr", Ok(true)) => {
                 "the routing table chooses the source address, which the firewalls of peers must allow"
             }
-            (_, Ok(true)) => "etcd 3.6 has no such gate",
+            (_, Ok(true)) => "etcd 3.7 has no such gate",
         };
         warnings.push(format!("feature gate {shown:?} is ignored: {problem}"));
     }

@@ -1,5 +1,6 @@
 //! The options of etcd 3 for limits, APIs, compaction and logging.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use tracing::Level;
@@ -8,7 +9,9 @@ use super::Translation;
 use crate::config::errors::ConfigError;
 use crate::config::table::OptionId;
 use crate::config::validate::member::MemberConfig;
-use crate::config::values::etcd3::{AutoCompaction, Etcd3Settings, V3Limits, parse_duration};
+use crate::config::values::etcd3::{
+    AutoCompaction, Etcd3Settings, JwtOptions, V3Limits, parse_duration,
+};
 use crate::config::values::{self, DURATION_MAX, InvalidValue, invalid};
 
 /// The longest v3 request, in bytes. With its headers it fits into an entry of the log, and into a frame.
@@ -40,6 +43,9 @@ impl Translation {
         let ttl = layer
             .get_etcd("auth-token-ttl", values::parse_timeout)?
             .flatten();
+        let (token_ttl, jwt) = layer
+            .get_etcd("auth-token", parse_token_type)?
+            .unwrap_or_default();
         let limits = V3Limits {
             request_bytes: self.take_request_bytes(config, notes),
             txn_ops: layer
@@ -54,10 +60,7 @@ impl Translation {
             progress_interval: progress.map_or(default.progress_interval, |interval| {
                 interval.max(PROGRESS_INTERVAL_MIN)
             }),
-            token_ttl: layer
-                .get_etcd("auth-token", parse_token_ttl)?
-                .flatten()
-                .or(ttl),
+            token_ttl: token_ttl.or(ttl),
         };
         let hosts = layer.get_etcd("host-whitelist", |text| {
             Ok(values::split_list(text)?
@@ -72,6 +75,7 @@ impl Translation {
             host_whitelist: hosts
                 .filter(|hosts: &Vec<String>| !hosts.iter().any(|host| host == "*"))
                 .unwrap_or_default(),
+            jwt,
             limits,
             auto_compaction: self.read_auto_compaction(notes)?,
             log_level: layer
@@ -159,15 +163,24 @@ fn parse_level(text: &str) -> Result<Level, InvalidValue> {
     }
 }
 
-/// Returns the `ttl` of a token type with its parameters, such as `jwt,sign-method=RS256,ttl=10m`.
-fn parse_token_ttl(text: &str) -> Result<Option<Duration>, InvalidValue> {
+/// Parses a token type with its parameters, such as `jwt,sign-method=RS256,pub-key=jwt.pub,ttl=10m`. Returns the `ttl`, and
+/// the other parameters of `jwt`.
+fn parse_token_type(text: &str) -> Result<(Option<Duration>, Option<JwtOptions>), InvalidValue> {
     let parts = values::split_list(text)?;
-    if !matches!(parts.first(), Some(&("simple" | "jwt"))) {
-        return invalid("is not a type of token", "simple or jwt");
-    }
-    let ttl = parts.iter().find_map(|part| part.strip_prefix("ttl="));
-    Ok(ttl
-        .map(parse_duration)
-        .transpose()?
-        .filter(|ttl| !ttl.is_zero()))
+    let find = |name| {
+        let value = parts.iter().find_map(|part| part.strip_prefix(name));
+        value.filter(|value| !value.is_empty())
+    };
+
+    let jwt = match parts.first() {
+        Some(&"simple") => None,
+        Some(&"jwt") => Some(JwtOptions {
+            sign_method: find("sign-method=").unwrap_or_default().to_owned(),
+            public_key: find("pub-key=").map(PathBuf::from),
+            private_key: find("priv-key=").map(PathBuf::from),
+        }),
+        _ => return invalid("is not a type of token", "simple or jwt"),
+    };
+    let ttl = find("ttl=").map(parse_duration).transpose()?;
+    Ok((ttl.filter(|ttl| !ttl.is_zero()), jwt))
 }

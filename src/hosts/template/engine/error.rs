@@ -122,12 +122,20 @@ pub(super) fn fail(message: &str) -> Result<Value, Error> {
     Err(Error::from(ErrorKind::InvalidOperation).with_source(FailCall(message.to_owned())))
 }
 
+/// The beginning of MiniJinja's error for Python's way to format a text.
+const PERCENT_AFTER_TEXT: &str = "tried to use % operator on unsupported types string and";
+
 /// Returns a user-facing description of a MiniJinja error, naming the keys involved.
 fn describe(source: &str, error: &Error) -> String {
     let tag = error
         .range()
         .and_then(|range| find_tag(source, range.start));
     let reason = match (error.kind(), error.detail()) {
+        (ErrorKind::InvalidOperation, Some(detail)) if detail.starts_with(PERCENT_AFTER_TEXT) => {
+            String::from(
+                "`%` does not format a text; use the filter `format`, as in `'%s/port' | format(name)`",
+            )
+        }
         (ErrorKind::InvalidOperation, Some(detail)) => trace::remove_operands(detail).to_owned(),
         // Omit the unexpected argument's name if the template may use `**mapping`, because the name
         // could then come from a secret value.

@@ -40,6 +40,21 @@ fn a_mistake_is_an_error_unless_strict_is_off() {
 }
 
 #[test]
+fn percent_after_a_text_names_the_filter() {
+    for options in [LENIENT, STRICT] {
+        for text in [
+            "{% set name = 'web' %}{{ '%s/port' % name }}",
+            "{{ '%d' % 1 }}",
+        ] {
+            let message = render(text, options).expect_err(text).description;
+            assert!(message.contains("the filter `format`"), "{message}");
+        }
+        let advised = render("{{ '%s/port' | format('web') }}", options);
+        assert_eq!(advised.expect("a text").text, "web/port");
+    }
+}
+
+#[test]
 fn a_correct_template_gets_no_warning() {
     for [text, released] in read_section(CASES, "[correct]") {
         for options in [LENIENT, STRICT] {

@@ -75,12 +75,12 @@ def test_max_learners_is_honoured_at_a_follower(programs, processes):
 
 def test_responses_have_the_new_fields(programs, member):
     status = json.loads(as_etcd(programs, member.url, "endpoint", "status", "-w", "json"))[0]["Status"]
-    assert (status["storageVersion"], status["dbSizeQuota"], status["downgradeInfo"]) == ("3.5.0", 123456789, {})
+    assert (status["storageVersion"], status["dbSizeQuota"], status["downgradeInfo"]) == ("3.7.0", 123456789, {})
     gateway = member.gateway
     assert gateway.call("maintenance/status")["dbSizeQuota"] == "123456789"
     old, new = (gateway.put("hashed", value)["header"]["revision"] for value in "ab")
     assert [gateway.call("maintenance/hashkv", {"revision": at})["hash_revision"] for at in (old, 0)] == [old, new]
-    assert gateway.call("maintenance/snapshot")["version"] == "3.5.0"
+    assert gateway.call("maintenance/snapshot")["version"] == "3.7.0"
     assert run("curl", "-sf", f"{member.url}/readyz/non_learner?verbose") == "[+]non_learner ok\nok\n"
 
 
@@ -112,7 +112,7 @@ def test_downgrade_names_the_way_back(programs, member):
 @pytest.mark.parametrize(("line", "advice"), [
     ("etcdctl check perf", "etcd's own etcdctl"), ("etcdctl make-mirror --prefix a b", "etcd's own etcdctl"),
     ("etcdctl defrag --data-dir d", "etcdutl defrag"), ("etcdctl -d a.invalid get k", "--endpoints"),
-    ("etcdutl hashkv --rev 1 db", "endpoint hashkv"), ("etcdutl migrate --data-dir d", "export and import"),
+    ("etcdutl migrate --data-dir d", "export and import"),
     ("etcdutl completion bash", "etcdctl completion"),
 ])
 def test_a_missing_command_names_what_to_use(programs, line, advice):

@@ -1,4 +1,4 @@
-"""etcdctl with the default API 3 beside etcd 3.5's own, and what it does with 2."""
+"""etcdctl with the default API 3 beside etcd's own of 3.5 and 3.7, and what it does with 2."""
 
 import json
 import os
@@ -10,7 +10,7 @@ import subprocess
 import pytest
 from fixture.members import ROOT, UpstreamCluster
 from fixture.ports import free_ports
-from fixture.processes import TIMEOUT, wait_for
+from fixture.processes import TIMEOUT, run, wait_for
 
 SETTING = {"ETCDCTL_DEFAULT_API": "3"}
 FORMATS = ["", "-w json", "--write-out=fields", "-w table"]
@@ -19,8 +19,14 @@ LEASE = "7fffffffffffff01"
 # Times and indices, which differ between two runs; after writes also revisions and new ids.
 TIMES = r"[\d.]+[µm]?s\b|(?<=ndex\":)\d+|(?<=ndex\" : )\d+"
 CHANGES = TIMES + r"|(?<=evision\":)\d+|(?<=evision\" : )\d+|(?<=Revision: )\d+|(?<=lease )\w{16}"
-# The fields that etcd 3.5's program does not print.
-FIELDS_OF_36 = r',"(storageVersion|dbSizeQuota|downgradeInfo|hash_revision)":("[^"]*"|-?\d+|\{\})'
+# What etcd 3.7's program prints, and what that of 3.5 has in its place. test_etcd37_commands.py pins the former.
+FORMS_OF_35 = [
+    (r',"(storageVersion|dbSizeQuota|downgradeInfo|hash_revision)":("[^"]*"|-?\d+|\{\})', ""),
+    (r"(?m)\. took \S+$|^Server version .*\n", ""),
+    (r"added as learner to", "added to"),
+    (r'(?m)^("MemberID" : \d+\n)(?="RaftTerm")', r'\1"Revision" : 0\n'),
+    (r"[┌┬┐├┼┤└┴┘]", "+"), ("─", "-"), ("│", "|"),
+]
 
 READS = """
 get c/a
@@ -34,8 +40,8 @@ get c/ --prefix=false
 --prefix get c/
 --prefix=true get
 --bogus=1 get c/a
---cluster=true endpoint hashkv --rev 2
-endpoint --rev 2 hashkv
+--cluster=true endpoint hashkv --rev 2 -w json
+endpoint --rev 2 hashkv -w json
 get c/a --discovery-srv ''
 get c/a --command-timeout=48h --dial-timeout=100000h
 get c/a --rev 9999
@@ -98,7 +104,6 @@ member remove
 member remove xyz
 member update 1
 member promote
-member list -w json --hex
 mem li
 move-leader
 move-leader xyz
@@ -124,7 +129,28 @@ snapshot restore /missing/file --data-dir /missing/directory
 unknown
 """
 
-FORMATTED = ["get c/ --prefix", "lease list", "member list", "endpoint hashkv --rev 2", "alarm list", "auth status"]
+FORMATTED = ["get c/ --prefix", "lease list", "member list", "alarm list", "auth status"]
+
+READS_OF_37 = """
+get c/ --prefix --min-mod-rev -1 --max-create-rev -1
+get c/ --prefix --min-mod-rev 3 --max-mod-rev 2
+get c/ --prefix --min-create-rev 3 --max-create-rev 2
+get c/ --prefix --stream --order descend
+get c/ --prefix --stream --min-mod-rev 1
+get c/ --prefix --stream --rev 9999
+get c/ --prefix --stream --print-value-only
+get c/ --prefix --stream --count-only -w fields
+get '' --stream
+get c/a --auth-jwt-token ''
+member list --consistency x
+watch c/ --prefix --rev 2 -w json -- false
+watch c/ --prefix --rev 2 -w fields --hex -- false
+version
+"""
+FORMATTED_OF_37 = [
+    "get c/ --prefix --stream", "get c/ --prefix --stream --limit 1", "get missing --stream", "get c/ --prefix --stream --rev 2",
+    "endpoint hashkv --rev 2", "member list --consistency s", f"lease keep-alive {LEASE} --once",
+]
 
 # Each leaves the cluster as it found it. After ` <<< ` comes stdin.
 SCRIPT = r"""
@@ -179,6 +205,7 @@ class Pair:
 
     def __init__(self, ours, theirs, url):
         self.ours, self.theirs, self.variables = ours / "etcdctl", theirs / "etcdctl", {"ETCDCTL_ENDPOINTS": url}
+        self.is_old = run(self.theirs, "version").startswith("etcdctl version: 3.5.")
 
     def environment(self, program, variables):
         # etcd's program warns of our variables.
@@ -197,18 +224,24 @@ class Pair:
         assert done.returncode == 0, f"{line}: {done.stderr}"
         return done.stdout
 
+    def translate(self, text):
+        """Return an output as their program would print it."""
+        for pattern, replacement in FORMS_OF_35 if self.is_old else []:
+            text = re.sub(pattern, replacement, text)
+        return text
+
     def compare(self, lines, mask=TIMES, **variables):
         """Run all lines with one program, then with the other. Return the exit statuses."""
         lines = lines.strip().splitlines() if isinstance(lines, str) else lines
         theirs, ours = ([self.run(one, line, **variables) for line in lines] for one in (self.theirs, self.ours))
 
         def show(done):
-            printed = re.sub(FIELDS_OF_36, "", done.stdout)
+            printed = self.translate(done.stdout)
             text = re.sub(mask, "N", printed)
             if text.startswith("NAME:\n"):
                 return done.returncode, ""  # After an invalid flag, etcd's program prints its help.
             # The width of a masked cell varies too.
-            return done.returncode, re.sub(r"([- ])\1+", r"\1", text) if text != printed else text
+            return done.returncode, re.sub(r"([-─ ])\1+", r"\1", text) if text != printed else text
 
         def refusal(done):
             return re.findall(r"^Error: .*etcdserver: .*", done.stderr, re.MULTILINE)
@@ -267,11 +300,33 @@ def test_reads_and_errors(pair):
     for flag, value in (("--endpoints", "ftp://127.0.0.1"), ("--cert", "missing"), ("--command-timeout", "x")):
         message = pair.run(pair.ours, f"get c/a {flag} {value}", ETCDCTL_ENDPOINTS="" if flag == "--endpoints" else bracketed).stderr
         assert re.search(rf"{flag}[ :]", message), message
-    pair.compare(["version"], mask=r"\.\d+(?=\nAPI)")
+    pair.compare(["version"], mask=r"(?<=version: 3\.).*")
+    revoke_leases(pair)
+    pair.compare(["endpoint status --cluster -w json"])
+
+
+def test_all_output_is_that_of_etcd_3_7(pair, programs, upstream37):
+    pair = Pair(programs, upstream37, pair.variables["ETCDCTL_ENDPOINTS"])
+    lines = in_all_formats([*FORMATTED, *FORMATTED_OF_37, "endpoint health"])
+    pair.compare([*lines, *(f"{line} --hex" for line in lines)])
+
+    # etcd 3.7 has these commands only in etcdutl.
+    pair.compare([line for line in READS.strip().splitlines() if not line.startswith(("snapshot status", "snapshot restore"))])
+    pair.compare(READS_OF_37)
+    for form in [*FORMATS[:3], "-w fields --hex"]:
+        pair.compare(SCRIPT.format(form), CHANGES)
+    pair.compare(INPUTS, CHANGES)
+
+    revoke_leases(pair)
+    pair.compare([*in_all_formats(["endpoint status --cluster"]), "endpoint status -w fields --hex"])
+    down = {"ETCDCTL_ENDPOINTS": f"127.0.0.1:{free_ports(1)[0]}", "ETCDCTL_COMMAND_TIMEOUT": "200ms"}
+    pair.compare(in_all_formats(["endpoint status", "endpoint hashkv", "defrag"]), **down)
+
+
+def revoke_leases(pair):
     # While a lease exists, the leader logs its clock every 10 s, which changes Raft's indices between two commands.
     for lease in pair.succeed("lease list").splitlines()[1:]:
         pair.run(pair.ours, f"lease revoke {lease}")
-    pair.compare(in_all_formats(["endpoint status --cluster"]))
 
 
 def test_writes(pair):
@@ -301,7 +356,7 @@ def test_ls_accepts_the_quorum_flag_of_etcdctl_2(pair):
 
 def test_endpoints_that_are_down(pair):
     up, down = pair.variables["ETCDCTL_ENDPOINTS"], f"127.0.0.1:{free_ports(1)[0]}"
-    lines = ["get c/a", "endpoint health -w json", "endpoint status -w table", "get c/a --user a:b --dial-timeout 200ms"]
+    lines = ["get c/a", "endpoint health -w json", "endpoint status", "get c/a --user a:b --dial-timeout 200ms"]
     assert pair.compare([f"{line} --command-timeout 200ms" for line in lines], ETCDCTL_ENDPOINTS=down) == [1, 1, 1, 2]
     lines = ["get c/a --command-timeout 30s", "endpoint health --command-timeout 2s", "snapshot save unused"]
     assert pair.compare(lines, ETCDCTL_ENDPOINTS=f"{down},{up}") == [0, 1, 5]
@@ -414,7 +469,7 @@ def test_certificates_and_users(server, start_cluster, programs, upstream35, pro
         "get /p/a", "put /p/b 2", "lock /p/l echo in", "endpoint health", "member list", "user get member",
         "get /p/a --user root:",
         f"get /other {root}", f"user list --user root --password {ROOT[1]}", f"auth status {root}",
-        f"--user root role get p <<< {ROOT[1]}\\n", f"endpoint hashkv --cluster {root} --rev 2", f"defrag {root}",
+        f"--user root role get p <<< {ROOT[1]}\\n", f"endpoint hashkv --cluster {root} --rev 2 -w json", f"defrag {root}",
     ]
     assert not any(pair.compare(allowed))
     pair.compare(["watch /p/a --rev 2 -- false"])
@@ -429,7 +484,8 @@ def test_certificates_and_users(server, start_cluster, programs, upstream35, pro
         pair.succeed(f"put /other 3 {root}")
         assert pair.succeed(nested, ETCDCTL_USER="root", ETCDCTL_PASSWORD=ROOT[1]) == "3\n"
     if server == "theirs":
-        pair.compare(in_all_formats([f"snapshot status {folder}/saved"]))
+        # etcd 3.5 counts the entries of all buckets, and tells no version.
+        pair.compare([f"snapshot status {folder}/saved -w json"], mask=r'(?<="totalKey":)\d+|(?:,"version":"")?}')
     assert pair.succeed(f"auth disable {root}") == "Authentication Disabled\n"
 
 
@@ -455,7 +511,7 @@ def test_members(start_cluster, programs, upstream35):
             assert done.returncode == 0, done.stderr
             outputs.append(done.stdout)
         # The order of the members follows the new id.
-        return [sorted(re.split(r"[][,\n\"]", re.sub(rf" *{new}|{int(new, 16)}", "", text))) for text in outputs]
+        return [sorted(re.split(r"[][,\n\"]", re.sub(rf" *{new}|{int(new, 16)}", "", pair.translate(text)))) for text in outputs]
 
     for form in FORMATS[:2]:
         assert change_members(pair.ours, form) == change_members(pair.theirs, form)
@@ -530,7 +586,7 @@ def test_the_setting_decides_on_the_keyspace(pair, processes):
         assert refused.returncode == 1 and "export ETCDCTL_API=3" in refused.stderr and "etcdctl v3" in refused.stderr
     pair.succeed("user add u:secret", **own)
     pair.succeed("role add r", **own)
-    both = ["-w table endpoint hashkv --dial-timeout 5s --command-timeout 30s", "endpoint health", "defrag", "move-leader",
+    both = ["-w json endpoint hashkv --dial-timeout 5s --command-timeout 30s", "endpoint health", "defrag", "move-leader",
             "role grant-permission r read /a --prefix", "user grant-role u r", "auth status", "member add n9"]
     pair.compare(both, **own)
 

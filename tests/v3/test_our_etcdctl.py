@@ -43,7 +43,9 @@ def test_output_is_that_of_upstream(start_cluster, programs, upstream):
 
     def first_response(program, form):
         words = ["watch", "c/", "--prefix", "--rev", "2", "--prev-kv", *form.split(), "--", "false"]
-        return subprocess.run([*program, *words], capture_output=True, timeout=TIMEOUT, check=False).stdout
+        printed = subprocess.run([*program, *words], capture_output=True, timeout=TIMEOUT, check=False).stdout
+        # etcd 3.4 lacks this field.
+        return printed.replace(b',"CancelReason":""', b"")
 
     for form in FORMATS:
         assert first_response(ours, form) == first_response(theirs, form) != b"", form

@@ -283,8 +283,10 @@ def test_etcdutl_has_the_output_and_the_statuses_of_upstream(programs, upstream3
         done = subprocess.run([where / "etcdutl", *words], capture_output=True, text=True, cwd=folder, env=variables, check=False)
         return done.returncode or done.stdout
 
+    # etcd 3.5 counts the entries of all buckets, and tells no version. test_etcd37_commands.py has the whole output.
+    ours, theirs = (json.loads(show(where, "snapshot -w json status FILE")) for where in (programs, upstream35))
+    assert ours == theirs | {"totalKey": ours["totalKey"], "version": ""}
     for line in [
-        "snapshot status FILE", "--write-out=table snapshot status FILE", "snapshot -w json status FILE", "snapshot status FILE -w fields",
         "snapshot status", "snapshot status missing", "snapshot status FILE --bogus", "snapshot restore FILE --name a",
         "defrag", "bogus",
     ]:
@@ -304,7 +306,7 @@ def test_defrag_frees_compacted_versions_of_stopped_members(programs, processes)
     site.ctl(first, "v3", "put", "k", "small")
     site.ctl(first, "v3", "compact", "--physical", read_header(first)["revision"])
     site.ctl(first, "v3", "put", "k", "last")
-    assert "in use" in run(programs / "etcdutl", "defrag", "--data-dir", first.directory, status=1)
+    assert "in use" in run(programs / "etcdutl", "--timeout=200ms", "defrag", "--data-dir", first.directory, status=1)
     for member in site.members:
         member.stop()
         before = max(member.directory.glob("member/oxetcd/snap/*.snap"))
@@ -322,7 +324,7 @@ def test_the_api_variable_selects_etcds_forms(programs, processes, folder):
     start(member)
     base = ["env", "ETCDCTL_DEFAULT_API=2", "ETCDCTL_API=3", f"ETCDCTL_CACERT={site.ca}", programs / "etcdctl"]
     remote, local = [*base, f"--endpoints=127.0.0.1:{member.v3_port}"], [*base, f"--endpoints=unix://{site.socket(member)}"]
-    assert run(*remote, "snapshot", "save", folder / "s") == f"Snapshot saved at {folder}/s\n"
+    assert run(*remote, "snapshot", "save", folder / "s") == f"Snapshot saved at {folder}/s\nServer version 3.7.0\n"
     assert "TOTAL KEYS" in run(*base, "--write-out=table", "snapshot", "status", folder / "s")
     run(*base, "--data-dir", folder / "d", "snapshot", "restore", folder / "s", "--initial-cluster-token", "t")
     assert sorted(os.listdir(folder / "d")) == ["member"]

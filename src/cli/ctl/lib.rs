@@ -307,6 +307,15 @@ impl Parsed {
                 "{name} has no --{flag}; its format is set by --output{tip}"
             )));
         }
+        if let Some(name) = own_command
+            && is_given(&global::TOKEN)
+        {
+            let tip = v3::hints::suggest_etcd_command(mode, name).unwrap_or_default();
+            return Err(Exit::usage(format!(
+                "{name} has no --{}; it needs --username and a password{tip}",
+                global::TOKEN
+            )));
+        }
         Ok(self)
     }
 }
@@ -460,11 +469,11 @@ fn build_screens(mode: Mode) -> Command {
 fn command(mode: Mode) -> Command {
     let groups = groups(mode);
     let setting = if mode == Mode::Etcd {
-        "The commands of etcd 3 have the variables and the exit statuses of its etcdctl 3.5. ETCDCTL_API=2 gives them \
+        "The commands of etcd 3 have the variables and the exit statuses of its etcdctl 3.7. ETCDCTL_API=2 gives them \
          their meaning for v2 keys."
     } else {
         "With ETCDCTL_API=3, the commands of etcdctl v3 need no v3, and have the variables and the exit statuses of etcd's \
-         etcdctl 3.5. ETCDCTL_DEFAULT_API, or else the file /etc/etcd/default-api, has the default of that variable."
+         etcdctl 3.7. ETCDCTL_DEFAULT_API, or else the file /etc/etcd/default-api, has the default of that variable."
     };
 
     let mut command = root(mode)

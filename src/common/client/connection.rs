@@ -183,9 +183,14 @@ impl Transport {
         }
     }
 
+    /// Returns whether requests name a user, by a password or by a token.
+    pub(super) fn has_user(&self) -> bool {
+        lock(&self.authorization).is_some() || self.login.has_given_token()
+    }
+
     /// Fails if a request to `server` would expose a password that must be protected, or a token that stands for it.
     pub(super) fn check_encryption(&self, server: &Address) -> Result<(), Failure> {
-        let is_exposed = server.is_plain_tcp() && lock(&self.authorization).is_some();
+        let is_exposed = server.is_plain_tcp() && self.has_user();
         if self.protects_password && is_exposed {
             return Err(Failure::unsent(Cause::Unencrypted(server.url())));
         }

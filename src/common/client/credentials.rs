@@ -75,6 +75,6 @@ impl Client {
 
     /// Returns whether requests have a user.
     pub(super) fn has_user(&self) -> bool {
-        lock(&self.transport.authorization).is_some()
+        self.transport.has_user()
     }
 }

@@ -9,6 +9,7 @@ use clap::builder::{
 };
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, ValueHint};
+use hyper::header::HeaderValue;
 
 use oxetcd_base::cluster::Address;
 use oxetcd_client::v3::MessageLimits;
@@ -28,6 +29,9 @@ pub(crate) const HEADING: &str = "Global options";
 
 /// The flag of some commands that sets [`GlobalOptions::shows_output`].
 pub(crate) const SHOW_OUTPUT: &str = "show-output";
+
+/// The flag with a token for the v3 API.
+pub(crate) const TOKEN: &str = "auth-jwt-token";
 
 /// The largest accepted `--timeout`, in seconds.
 const TIMEOUT_MAX: f64 = 24.0 * 3600.0;
@@ -77,6 +81,8 @@ pub(crate) struct GlobalOptions {
     pub(crate) implied_parameters: &'static [&'static str],
     /// The user name and password to authenticate with.
     pub(crate) credentials: Option<(String, String)>,
+    /// The token for the v3 API, in place of `credentials`.
+    pub(crate) token: Option<HeaderValue>,
     /// The files that `tls` and `credentials` were read from. Set only for commands that reload them while running.
     pub(crate) credential_files: Option<CredentialFiles>,
     /// Whether a flag, a variable or `--config` names the endpoints, which then override those of a site.
@@ -159,6 +165,7 @@ pub(crate) fn flags(mode: Mode) -> Vec<Arg> {
         .hide_env_values(true),
         args::option("password", "PASSWORD", "Password of --username. Other users of this host can see it."),
         file("password-file", "ETCDCTL_PASSWORD_FILE", "File with the password of --username."),
+        args::option(TOKEN, "TOKEN", "Token for etcd's commands, in place of a user and a password. Other users of this host can see it."),
         Arg::new("version")
             .short('v')
             .long("version")
@@ -224,7 +231,7 @@ pub(crate) fn output_flags() -> [Arg; 2] {
             ])),
         args::switch(
             "hex",
-            "Print keys and values as \\xNN in the simple format.",
+            "Print keys and values as \\xNN in the simple format, and IDs in hexadecimal in fields and in the JSON of member.",
         ),
     ]
     .map(|flag| {
@@ -292,6 +299,7 @@ impl GlobalOptions {
             acts_as_host: false,
             implied_parameters: &[],
             credentials: None,
+            token: None,
             credential_files: None,
             has_given_peers: false,
             has_given_identity: false,
@@ -340,9 +348,18 @@ impl GlobalOptions {
         is_etcd_command: bool,
         matches: &ArgMatches,
     ) -> Result<Self, Exit> {
+        // The other commands need the v2 API, which has no tokens.
+        let takes_token = is_etcd_command || matches.subcommand_name() == Some("v3");
         let matches = innermost(matches);
+        let token = if takes_token {
+            read_token(matches)?
+        } else {
+            None
+        };
+
         let mut config =
             ClientConfig::from_flags(matches, policy.uses_cluster, mode, is_etcd_command)?;
+        config.has_token = token.is_some();
         let mut given = config.clone();
         let mut credential_files = None;
         if policy.uses_cluster {
@@ -418,6 +435,7 @@ impl GlobalOptions {
             acts_as_host: false,
             implied_parameters: &[],
             credentials: config.credentials(ask)?.filter(is_used),
+            token,
             credential_files,
             has_given_peers: !given.has_default_endpoints(),
             has_given_identity: given.has_identity(),
@@ -438,6 +456,11 @@ impl GlobalOptions {
         }
     }
 
+    /// Returns whether requests name a user, by a password or by a token.
+    pub(crate) fn has_user(&self) -> bool {
+        self.credentials.is_some() || self.token.is_some()
+    }
+
     /// Returns whether the password must be kept from every server without TLS, also from one that the cluster names.
     pub(crate) fn protects_password(&self) -> bool {
         let has_only_tls = self.members.iter().any(|member| member.tls)
@@ -448,7 +471,7 @@ impl GlobalOptions {
     /// Fails if there is a password that must be protected, and an endpoint without TLS.
     pub(crate) fn refuse_plain_password(&self) -> Result<(), Exit> {
         match self.members.iter().find(|member| member.is_plain_tcp()) {
-            Some(plain) if self.credentials.is_some() && self.protects_password() => {
+            Some(plain) if self.has_user() && self.protects_password() => {
                 Err(Exit::usage(format!(
                     "the password would reach {} without encryption, although TLS is configured; use https://, or leave \
                      out the CA and the certificate for a server without TLS",
@@ -458,6 +481,13 @@ impl GlobalOptions {
             Some(_) | None => Ok(()),
         }
     }
+}
+
+/// Reads `--auth-jwt-token`. As in etcd's program, an empty one counts as none.
+fn read_token(matches: &ArgMatches) -> Result<Option<HeaderValue>, Exit> {
+    let text = args::text(matches, TOKEN).filter(|text| !text.is_empty());
+    let token = text.map(HeaderValue::from_str).transpose();
+    token.map_err(|_| Exit::usage(format!("--{TOKEN}: the token contains a control character")))
 }
 
 /// Returns the matches of the innermost command, which include the global flags from any position.

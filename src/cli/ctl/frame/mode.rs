@@ -14,13 +14,14 @@ use crate::Exit;
 const FILE: &str = "default-api";
 
 /// The flags that have a variable in etcd's program.
-pub(super) const ETCD_VARIABLES: [(&str, &str); 15] = [
+pub(super) const ETCD_VARIABLES: [(&str, &str); 16] = [
     ("peers", "ETCDCTL_ENDPOINTS"),
     ("ca-file", "ETCDCTL_CACERT"),
     ("cert-file", "ETCDCTL_CERT"),
     ("key-file", "ETCDCTL_KEY"),
     ("username", "ETCDCTL_USER"),
     ("password", "ETCDCTL_PASSWORD"),
+    ("auth-jwt-token", "ETCDCTL_AUTH_JWT_TOKEN"),
     ("write-out", "ETCDCTL_WRITE_OUT"),
     ("hex", "ETCDCTL_HEX"),
     ("debug", "ETCDCTL_DEBUG"),
@@ -52,7 +53,7 @@ pub(crate) enum Mode {
     Own,
     /// Ours, since `ETCDCTL_API=2` overrides the host's default of 3.
     OwnByRequest,
-    /// That of etcd 3.5's `etcdctl`.
+    /// That of etcd 3.7's `etcdctl`.
     Etcd,
 }
 

@@ -223,7 +223,7 @@ impl Session {
 
     /// Returns whether the operator gave a user.
     pub(crate) fn has_user(&self) -> bool {
-        self.global.credentials.is_some()
+        self.global.has_user()
     }
 
     /// Returns the endpoints that the operator gave.
@@ -239,9 +239,9 @@ impl Session {
     /// Returns the flags for addresses from a response. Those named by a server outside the cluster get no password.
     fn derived_flags(&self) -> GlobalOptions {
         let mut global = self.global.clone();
-        global
-            .credentials
-            .take_if(|_| !self.client.has_stayed_in_cluster());
+        if !self.client.has_stayed_in_cluster() {
+            (global.credentials, global.token) = (None, None);
+        }
         global
     }
 
@@ -297,6 +297,7 @@ impl Session {
     pub(crate) fn anonymous_client_of(&self, members: Vec<Address>) -> Client {
         let mut global = self.global.clone();
         let user = global.credentials.take();
+        global.token = None;
         global.debug = false;
         let client = client(&global, members);
         if let Some(mut files) = global.credential_files {
@@ -374,6 +375,9 @@ pub(crate) fn client(global: &GlobalOptions, members: Vec<Address>) -> Client {
         .with_idempotency_keys();
     if let Some((name, password)) = &global.credentials {
         client = client.with_credentials(name, password);
+    }
+    if let Some(token) = &global.token {
+        client = client.with_token(token.clone());
     }
     if global.acts_as_host {
         client = client.with_host_rights();

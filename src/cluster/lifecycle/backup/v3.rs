@@ -9,6 +9,7 @@ use oxetcd_store::BumpError;
 use oxetcd_store::mvcc::{KeyValue, Op, OpResult, Range};
 
 use super::Backup;
+use crate::upstream::etcd3::{HashError, KeysHash};
 
 /// The size of the v3 keyspace.
 #[derive(Clone, Copy, Debug, Default)]
@@ -34,6 +35,28 @@ impl Backup {
             leases: self.store.leases().count(),
         };
         (summary.is_used() || self.origin.is_some()).then_some(summary)
+    }
+
+    /// Returns the hash that its member reports for the v3 keys at `revision`, or else at the last revision.
+    ///
+    /// # Errors
+    ///
+    /// [`HashError`]: the revision cannot be read.
+    pub fn hash_keys(&self, revision: Option<i64>) -> Result<KeysHash, HashError> {
+        let keyspace = self.store.keyspace();
+        let revision = revision.unwrap_or(keyspace.revision());
+        let hash = keyspace.hash_at(revision).map_err(|_| {
+            if revision > keyspace.revision() {
+                HashError::FutureRevision
+            } else {
+                HashError::Compacted
+            }
+        })?;
+        Ok(KeysHash {
+            hash: crc32c::crc32c(&hash.to_le_bytes()),
+            revision,
+            compacted: keyspace.compacted(),
+        })
     }
 
     /// Makes a restore continue more than `count` above the revision of the backup.

@@ -1,10 +1,12 @@
 //! Replacing the committed log of a stopped member by a snapshot, as `etcdctl defrag` does at a running one.
 
 use std::path::Path;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
 
 use oxetcd_replication::consensus::follow_membership;
 use oxetcd_replication::wal::{
-    Batch, DataDir, EntryKind, SnapshotMeta, remove_old_snapshots, write_snapshot,
+    Batch, DataDir, EntryKind, SnapshotMeta, StorageError, remove_old_snapshots, write_snapshot,
 };
 use oxetcd_store::{HistoryLimits, image};
 use oxetcd_system::config::locate_data;
@@ -14,12 +16,17 @@ use oxetcd_system::host::owner::switch_to_owner;
 use super::local::{RecoveredState, read_data};
 use crate::replay::replay;
 
+/// The delay before a locked directory is tried again.
+const RETRY_AFTER: Duration = Duration::from_millis(100);
+
 /// Defragments the data directory `path`, as its owner. Votes and uncommitted entries stay. Returns the reason if it is left as it is.
+///
+/// It waits for `timeout` while another process uses the directory, and without one for ever.
 ///
 /// # Errors
 ///
 /// [`Failure`]: it is no data directory, is in use, is damaged, or cannot be written.
-pub fn defragment(path: &Path) -> Result<Option<&'static str>, Failure> {
+pub fn defragment(path: &Path, timeout: Option<Duration>) -> Result<Option<&'static str>, Failure> {
     std::fs::read_dir(path).map_err(|error| error.to_string())?;
     let location = locate_data(path, None);
     if !DataDir::is_used(&location.own) {
@@ -31,7 +38,7 @@ pub fn defragment(path: &Path) -> Result<Option<&'static str>, Failure> {
         };
     }
     switch_to_owner(&location.own).map_err(|error| format!("cannot run as its owner: {error}"))?;
-    let directory = DataDir::open(&location.own)?;
+    let directory = open_when_free(&location.own, timeout)?;
     let Some(RecoveredState {
         mut wal,
         mut recovered,
@@ -85,4 +92,15 @@ pub fn defragment(path: &Path) -> Result<Option<&'static str>, Failure> {
     remove_old_snapshots(&directory.disk(), &snapshot)?;
     while wal.maintain()? {}
     Ok(None)
+}
+
+fn open_when_free(path: &Path, timeout: Option<Duration>) -> Result<DataDir, StorageError> {
+    let started = Instant::now();
+    let has_time = || timeout.is_none_or(|timeout| started.elapsed() < timeout);
+    loop {
+        match DataDir::open(path) {
+            Err(StorageError::InUse { .. }) if has_time() => sleep(RETRY_AFTER),
+            opened => return opened,
+        }
+    }
 }

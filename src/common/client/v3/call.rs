@@ -64,7 +64,11 @@ impl<C: Call> AnyCall for C {
 }
 
 /// Refuses a message above the limit, in the words of gRPC.
-fn check_size(action: &str, message: &dyn Message, limit: Option<usize>) -> Result<(), Error> {
+pub(super) fn check_size(
+    action: &str,
+    message: &dyn Message,
+    limit: Option<usize>,
+) -> Result<(), Error> {
     match limit.map(|limit| (message.encoded_len(), limit)) {
         Some((bytes, limit)) if bytes > limit => Err(Error::Status {
             code: Code::ResourceExhausted,
@@ -114,22 +118,31 @@ impl Client {
         Ok(self.call_any(&call, Some(limit)).await?.1)
     }
 
-    /// Gives a snapshot to `take` piece by piece, until it returns false.
+    /// Gives a snapshot to `take` piece by piece, until it returns false. Returns the storage version, which etcd
+    /// tells since 3.6.
     ///
     /// # Errors
     ///
     /// As for [`Client::call`].
-    pub async fn read_snapshot(&self, mut take: impl FnMut(Bytes) -> bool) -> Result<(), Error> {
+    pub async fn read_snapshot(
+        &self,
+        mut take: impl FnMut(Bytes) -> bool,
+    ) -> Result<String, Error> {
         // It logs in, and finds a member.
         let (member, _) = self.call_any(&proto::StatusRequest {}, None).await?;
         let limit = self.timeout.unwrap_or(RESPONSE_TIMEOUT);
         let reading = async {
             let opening = self.open_call(&member, &proto::SnapshotRequest {});
             let mut responses = within(limit, opening).await?;
+            let mut version = String::new();
             while let Some(response) = within(limit, responses.next()).await?
                 && take(response.blob)
-            {}
-            Ok::<(), Failed>(())
+            {
+                if version.is_empty() {
+                    version = response.version;
+                }
+            }
+            Ok::<_, Failed>(version)
         };
         reading.await.map_err(|failed| failed.at(&member))
     }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use h2::client::SendRequest;
 use h2::{RecvStream, SendStream};
 use hyper::header::{CONTENT_TYPE, TE, USER_AGENT};
+use hyper::http::uri::Authority;
 use hyper::{Method, Request, http};
 use tokio::sync::OnceCell;
 use tokio::task::JoinHandle;
@@ -104,7 +105,7 @@ impl Channel {
 /// Begins the head of a request on a channel.
 pub(super) fn begin_head(method: Method, member: &Address, path: &str) -> http::request::Builder {
     let origin = if member.is_socket() {
-        String::from("http://localhost")
+        format!("http://{}", find_socket_authority(member))
     } else {
         member.without_zone().url()
     };
@@ -114,6 +115,15 @@ pub(super) fn begin_head(method: Method, member: &Address, path: &str) -> http::
         .header(CONTENT_TYPE, "application/grpc")
         .header(TE, "trailers")
         .header(USER_AGENT, OWN_AGENT)
+}
+
+/// Returns the server's name at a socket. As in etcd, a file name of the form `HOST:PORT` stands for that address.
+fn find_socket_authority(socket: &Address) -> &str {
+    let name = socket.host.rsplit('/').next().unwrap_or_default();
+    match name.parse::<Authority>() {
+        Ok(authority) if authority.port().is_some() => name,
+        Ok(_) | Err(_) => "localhost",
+    }
 }
 
 /// Describes an error of a connection. h2 calls each end of one a broken pipe.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use hyper::{Method, Request};
+use prost::Message;
 
 use oxetcd_base::cluster::Address;
 use oxetcd_base::proto::{AuthenticateRequest, MemberListRequest, WatchRequest};
@@ -77,14 +78,26 @@ impl Client {
         &self,
         member: &Address,
         call: &C,
-    ) -> Result<Responses<C>, Failed> {
-        let message = call.encode_to_vec();
-        let starting = self.start_checked(member, C::METHOD, &message, !C::IS_BIDIRECTIONAL);
+    ) -> Result<Responses<C::Response>, Failed> {
+        self.open_method(member, C::METHOD, call, C::IS_BIDIRECTIONAL)
+            .await
+    }
+
+    /// Does the same with any method that takes this request.
+    pub(super) async fn open_method<R: Message + Default>(
+        &self,
+        member: &Address,
+        method: &str,
+        request: &impl Message,
+        is_bidirectional: bool,
+    ) -> Result<Responses<R>, Failed> {
+        let message = request.encode_to_vec();
+        let starting = self.start_checked(member, method, &message, !is_bidirectional);
         let started = Box::pin(starting).await;
 
         let is_outage = matches!(&started, Err(Failed::Refused(error)) if error.is_proxy_outage());
         self.has_proxy_outage.store(is_outage, Ordering::Relaxed);
-        started.map(Responses::new)
+        started.map(|started| Responses::new(started, is_bidirectional))
     }
 
     /// Starts a call within the limits of failover, and fails if the head of its response is a refusal.

@@ -22,6 +22,8 @@ const NOT_ENABLED: &str = "etcdserver: authentication is not enabled";
 pub(crate) struct Login {
     credentials: Mutex<Option<AuthenticateRequest>>,
     token: Mutex<Token>,
+    /// A token that the caller has obtained elsewhere. It takes the place of a login.
+    given_token: Option<HeaderValue>,
 }
 
 #[derive(Default)]
@@ -48,11 +50,15 @@ impl Login {
         Some((user.name, user.password))
     }
 
-    /// Returns the token of the last login.
+    pub(crate) fn has_given_token(&self) -> bool {
+        self.given_token.is_some()
+    }
+
+    /// Returns the token of the last login, or the given one.
     pub(crate) fn token(&self) -> Option<HeaderValue> {
         match &*lock(&self.token) {
             Token::Issued(token) => Some(token.clone()),
-            Token::Missing | Token::Unneeded => None,
+            Token::Missing | Token::Unneeded => self.given_token.clone(),
         }
     }
 
@@ -70,6 +76,13 @@ impl Login {
 
 #[doc(hidden)]
 impl Client {
+    /// Sends `token`, such as a JWT, with each call of the v3 API. It is for a client without a user, and is never renewed.
+    #[must_use]
+    pub fn with_token(mut self, token: HeaderValue) -> Self {
+        self.transport.login.given_token = Some(token);
+        self
+    }
+
     /// Logs in at the preferred member, if there is a user. Otherwise the first call does.
     ///
     /// # Errors

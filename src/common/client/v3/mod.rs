@@ -9,6 +9,7 @@ mod error;
 mod grpc;
 mod login;
 mod range;
+mod range_stream;
 mod responses;
 mod table;
 mod transport;
@@ -19,6 +20,7 @@ pub(super) use channel::Channels;
 pub use error::Error;
 pub(super) use login::Login;
 pub use range::prefix_end;
+pub use range_stream::RangeStream;
 pub use table::Call;
 pub use watch::{Watch, WatchEvent};
 

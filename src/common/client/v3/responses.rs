@@ -10,38 +10,40 @@ use prost::Message;
 
 use super::channel::{Channel, Started, describe};
 use super::error::{Error, invalid};
-use super::table::{Call, Failed, lost};
+use super::table::{Failed, lost};
 use crate::error::Cause;
 
 /// The size of a flag and a length, which precede a message of gRPC.
 const PREFIX_BYTES: usize = 5;
 
-/// The responses to a call of type `C`. Dropping them cancels the call.
-pub(super) struct Responses<C> {
+/// The responses to a call, of type `R`. Dropping them cancels the call.
+pub(super) struct Responses<R> {
     pub(super) channel: Arc<Channel>,
     requests: SendStream<Bytes>,
     body: RecvStream,
     pending: BytesMut,
-    call: PhantomData<C>,
+    is_bidirectional: bool,
+    message: PhantomData<R>,
 }
 
-impl<C: Call> Responses<C> {
-    pub(super) fn new(started: Started) -> Self {
+impl<R: Message + Default> Responses<R> {
+    pub(super) fn new(started: Started, is_bidirectional: bool) -> Self {
         Self {
             channel: started.channel,
             requests: started.requests,
             body: started.response.into_body(),
             pending: BytesMut::new(),
-            call: PhantomData,
+            is_bidirectional,
+            message: PhantomData,
         }
     }
 
     /// Returns the first response, and ends the call.
-    pub(super) async fn single(mut self) -> Result<C::Response, Failed> {
+    pub(super) async fn single(mut self) -> Result<R, Failed> {
         let response = self.expect().await?;
 
         // Wait for the end, because a server counts a cancelled call as failed. An error no longer matters here.
-        if C::IS_BIDIRECTIONAL {
+        if self.is_bidirectional {
             let _ = self.requests.send_data(Bytes::new(), true);
         }
         let _ = self.next().await;
@@ -49,13 +51,13 @@ impl<C: Call> Responses<C> {
     }
 
     /// Returns the next response; the end of the call is an error. Cancel safe.
-    pub(super) async fn expect(&mut self) -> Result<C::Response, Failed> {
+    pub(super) async fn expect(&mut self) -> Result<R, Failed> {
         let ended = || lost(Cause::Interrupted("the member has ended the call".into()));
         self.next().await?.ok_or_else(ended)
     }
 
     /// Returns the next response; none after the last. Cancel safe.
-    pub(super) async fn next(&mut self) -> Result<Option<C::Response>, Failed> {
+    pub(super) async fn next(&mut self) -> Result<Option<R>, Failed> {
         let interrupted = |error: h2::Error| lost(Cause::Interrupted(describe(&error)));
         loop {
             if let Some(response) = self.take_pending()? {
@@ -76,7 +78,7 @@ impl<C: Call> Responses<C> {
         }
     }
 
-    fn take_pending(&mut self) -> Result<Option<C::Response>, Error> {
+    fn take_pending(&mut self) -> Result<Option<R>, Error> {
         let length = self.pending.get(1..PREFIX_BYTES);
         let end = length.map(|mut length| PREFIX_BYTES + length.get_u32() as usize);
         let Some(end) = end.filter(|end| *end <= self.pending.len()) else {
@@ -84,7 +86,7 @@ impl<C: Call> Responses<C> {
         };
 
         // Decode a slice, which copies the fields. Otherwise one key would keep a whole response in memory.
-        let decoded = C::Response::decode(&self.pending[PREFIX_BYTES..end]);
+        let decoded = R::decode(&self.pending[PREFIX_BYTES..end]);
         self.pending.advance(end);
         if self.pending.is_empty() {
             // An idle watch must not keep the buffer of its longest event.

@@ -350,7 +350,7 @@ async fn probe(
 
 /// The responses of one watch.
 struct Stream {
-    responses: Responses<WatchRequest>,
+    responses: Responses<WatchResponse>,
     /// The events of a revision that the next fragment may continue.
     partial: Vec<Event>,
 }

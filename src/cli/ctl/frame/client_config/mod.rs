@@ -35,12 +35,8 @@ use crate::Exit;
 /// The port of a member URL without one.
 pub(crate) const PORT: u16 = 4001;
 
-/// The default of `--peers`.
-const LOOPBACK: &str = "127.0.0.1:4001";
-
 /// The port of etcd 3, and the default of `--endpoints` in its program.
 const ETCD_PORT: u16 = 2379;
-const ETCD_LOOPBACK: &str = "127.0.0.1:2379";
 
 /// The time within which a port on loopback accepts a connection, unless a firewall drops it.
 const LOOPBACK_TIMEOUT: Duration = Duration::from_millis(200);
@@ -59,6 +55,8 @@ pub(crate) struct ClientConfig {
     username: Option<String>,
     password: Option<String>,
     password_file: Option<PathBuf>,
+    /// Whether `--auth-jwt-token` replaces the user.
+    pub(super) has_token: bool,
     /// Whether something other than `ca` and `identity` asks for TLS, such as `--insecure-transport=false`.
     requires_tls: bool,
     /// Whether any certificate of a server is accepted.
@@ -161,6 +159,7 @@ impl ClientConfig {
             password: args::text(matches, "password")
                 .filter(|text| !text.is_empty() && takes_password)
                 .map(String::from),
+            has_token: false,
             requires_tls: matches.get_one("insecure-transport") == Some(&false),
             skips_verification: matches.get_flag("insecure-skip-tls-verify"),
             pins_certificates: is_etcd,
@@ -294,7 +293,7 @@ impl ClientConfig {
     }
 
     pub(super) fn has_identity(&self) -> bool {
-        self.ca.is_some() || self.identity.is_some() || self.username.is_some()
+        self.ca.is_some() || self.identity.is_some() || self.username.is_some() || self.has_token
     }
 
     /// Loads the certificates.
@@ -317,6 +316,10 @@ impl ClientConfig {
         &self,
         ask: fn(&str) -> Result<String, Exit>,
     ) -> Result<Option<(String, String)>, Exit> {
+        if self.has_token {
+            return Ok(None);
+        }
+
         let Some(name) = &self.username else {
             return match self.password_file {
                 Some(_) => Err(Exit::usage(format!("--password-file needs {USERNAME}"))),
@@ -367,28 +370,33 @@ fn default_endpoints(socket: SocketUse, mode: Mode, is_etcd: bool, is_tls: bool)
         return vec![socket];
     }
     if is_etcd && mode == Mode::Etcd {
-        return vec![String::from(choose_etcd_loopback())];
+        return vec![format!("127.0.0.1:{}", choose_port(ETCD_PORT, PORT))];
     }
 
     let mut names = Vec::from_iter(socket);
     let scheme = if is_tls { "https" } else { "http" };
-    names.push(format!("{scheme}://{LOOPBACK}"));
-    if mode != Mode::Own || client_name::is_unique() {
+    let port = if is_etcd {
+        choose_port(PORT, ETCD_PORT)
+    } else {
+        PORT
+    };
+    names.push(format!("{scheme}://127.0.0.1:{port}"));
+    if !is_etcd && (mode != Mode::Own || client_name::is_unique()) {
         // etcd has no other port, and neither has a member with etcd's options.
-        names.push(String::from(ETCD_LOOPBACK));
+        names.push(format!("127.0.0.1:{ETCD_PORT}"));
     }
     names
 }
 
-/// Returns etcd's default endpoint, unless this host serves only ours, as a member without a v3 address does.
-fn choose_etcd_loopback() -> &'static str {
+/// Returns the `usual` port, unless this host serves only the `other` one on loopback.
+fn choose_port(usual: u16, other: u16) -> u16 {
     let is_served = |port: u16| {
         TcpStream::connect_timeout(&(Ipv4Addr::LOCALHOST, port).into(), LOOPBACK_TIMEOUT).is_ok()
     };
-    if is_served(PORT) && !is_served(ETCD_PORT) {
-        LOOPBACK
+    if !is_served(usual) && is_served(other) {
+        other
     } else {
-        ETCD_LOOPBACK
+        usual
     }
 }
 

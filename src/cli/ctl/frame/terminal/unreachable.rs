@@ -47,15 +47,19 @@ pub(crate) async fn explain(peers: &str, error: &Error, tls: &Connector, is_in_s
     add_reasons(message, error, tls, is_in_site).await
 }
 
-/// Returns the exit of a command that found no member by a v3 call.
+/// Returns the exit of a command that found no member by a v3 call. If it has tried only one endpoint, the message says
+/// nothing about others, because the command may call each endpoint by itself.
 pub(crate) async fn explain_v3(error: &Error, tls: &Connector, is_in_site: bool) -> Exit {
-    add_reasons(
-        String::from("no endpoint can be reached"),
-        error,
-        tls,
-        is_in_site,
-    )
-    .await
+    let mut heading = String::from("no endpoint can be reached");
+    if let Error::NoMember(tried) = error
+        && let Some((first, _)) = tried.first()
+        && tried
+            .iter()
+            .all(|(member, _)| member.with_ip(None) == first.with_ip(None))
+    {
+        heading = format!("cannot reach {}", first.with_ip(None).url());
+    }
+    add_reasons(heading, error, tls, is_in_site).await
 }
 
 async fn add_reasons(

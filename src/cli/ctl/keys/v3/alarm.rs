@@ -5,7 +5,7 @@ use clap::{ArgMatches, Command};
 use oxetcd_base::proto::{AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType};
 
 use super::json::{self, Object};
-use super::print::{field, header_fields};
+use super::print::{Printer, field};
 use super::report::Report;
 use super::{Context, Outcome, describe};
 
@@ -38,7 +38,7 @@ pub(super) fn run(context: &Context, matches: &ArgMatches) -> Outcome {
                     .extend(session.client.call(&request).await?.alarms);
             }
         }
-        report(&response).print(context.printer)
+        report(context.printer, &response).print(context.printer)
     })
 }
 
@@ -49,14 +49,17 @@ pub(super) fn name(active: &AlarmMember) -> &'static str {
         .unwrap_or(&"UNKNOWN")
 }
 
-fn report(AlarmResponse { header, alarms }: &AlarmResponse) -> Report {
-    let (mut report, mut fields) = (Report::default(), header_fields(header.as_ref()));
+fn report(printer: Printer, AlarmResponse { header, alarms }: &AlarmResponse) -> Report {
+    let (mut report, mut fields) = (Report::default(), printer.header_fields(header.as_ref()));
     for active in alarms {
         let (id, name) = (active.member_id, name(active));
         report
             .simple
-            .extend(format!("memberID:{id} alarm:{name} \n").bytes());
-        fields.extend([field("MemberID", id), field("AlarmType", name) + "\n"]);
+            .extend(format!("memberID:{id} alarm:{name}\n").bytes());
+        fields.extend([
+            printer.id_field("MemberID", id),
+            field("AlarmType", name) + "\n",
+        ]);
     }
     let objects = alarms.iter().map(|active| {
         let object = Object::default().optional("memberID", active.member_id);

@@ -21,19 +21,19 @@ pub(super) fn command() -> Command {
         "Minor version of etcd before the cluster's.",
     );
     describe(
-        "downgrade validate 3.5",
+        "downgrade validate 3.6",
         "Prepare a cluster of etcd for its previous minor version.",
         0,
     )
     .subcommand_required(true)
     .subcommands([
         describe(
-            "downgrade validate 3.5",
+            "downgrade validate 3.6",
             "Check that a downgrade is possible.",
             1,
         )
         .arg(version.clone()),
-        describe("downgrade enable 3.5", "Start a downgrade.", 1).arg(version),
+        describe("downgrade enable 3.6", "Start a downgrade.", 1).arg(version),
         describe("downgrade cancel", "Cancel the downgrade.", 1),
     ])
 }

@@ -17,7 +17,7 @@ use oxetcd_system::host::stderr;
 
 use super::failure::{DEADLINE_EXCEEDED, Failure, Status};
 use super::json::{self, Object};
-use super::print::{Format, field, header_fields};
+use super::print::{Format, Printer, field};
 use super::report::{Report, format_size};
 use super::{Context, Outcome, alarm, describe, member, number_arg, read_number, subcommand};
 use crate::frame::args;
@@ -50,7 +50,7 @@ pub(super) fn command() -> Command {
         ),
         describe(
             "endpoint status --cluster -w table",
-            "Print the ID, version, size, role, term and indices of each endpoint.",
+            "Print the ID, versions, sizes, quota, role, term and indices of each endpoint.",
             1,
         ),
         describe(
@@ -85,14 +85,14 @@ pub(super) fn run(context: &Context, matches: &ArgMatches) -> Outcome {
             "status" => {
                 let failed = |name: &str| format!("get the status of endpoint {name}");
                 let (all, outcome) = call_all(context, &endpoints, &StatusRequest {}, failed).await;
-                (report_status(&all), outcome)
+                (report_status(context.printer, &all), outcome)
             }
             _ => {
                 let failed = |name: &str| format!("get the hash of endpoint {name}");
                 let revision = read_number(matches, "rev");
                 let request = HashKVRequest { revision };
                 let (all, outcome) = call_all(context, &endpoints, &request, failed).await;
-                (report_hashes(&all), outcome)
+                (report_hashes(context.printer, &all), outcome)
             }
         };
         report.print(context.printer).and(outcome)
@@ -105,10 +105,13 @@ pub(super) fn defrag(context: &Context, matches: &ArgMatches) -> Outcome {
         let mut outcome = Ok(());
         // One at a time: etcd serves no client meanwhile.
         for one in endpoints.chunks(1) {
-            let failed = |name: &str| format!("defragment etcd member[{name}]");
+            let started = Instant::now();
+            let describe =
+                |name: &str| format!("etcd member[{name}]. took {:?}", started.elapsed());
+            let failed = |name: &str| format!("defragment {}.", describe(name));
             let (done, result) = call_all(context, one, &DefragmentRequest {}, failed).await;
             for (name, _) in done {
-                output::print(&format!("Finished defragmenting etcd member[{name}]\n"))?;
+                output::print(&format!("Finished defragmenting {}\n", describe(name)))?;
             }
             outcome = outcome.and(result);
         }
@@ -290,34 +293,51 @@ async fn check_one(context: &Context, client: &Client) -> Outcome {
     Err(Exit::refused(format!("Active Alarm(s): {}", names.collect::<String>())).into())
 }
 
-fn report_status(all: &[(&str, StatusResponse)]) -> Report {
+fn report_status(printer: Printer, all: &[(&str, StatusResponse)]) -> Report {
     let (mut rows, mut fields, mut objects) = (Vec::new(), String::new(), Vec::new());
     for (name, status) in all {
         let header = status.header.as_ref();
         let id = header.map_or(0, |header| header.member_id);
+        let downgrade = status.downgrade_info.clone().unwrap_or_default();
         rows.push([
             String::from(*name),
             format!("{id:x}"),
             status.version.clone(),
-            format_size(status.db_size.unsigned_abs()),
+            status.storage_version.clone(),
+            format_size(status.db_size.cast_unsigned()),
+            format_size(status.db_size_in_use.cast_unsigned()),
+            format!("{}%", percent_unused(status)),
+            format_size(status.db_size_quota.cast_unsigned()),
             (status.leader == id).to_string(),
             status.is_learner.to_string(),
             status.raft_term.to_string(),
             status.raft_index.to_string(),
             status.raft_applied_index.to_string(),
             status.errors.join(", "),
+            downgrade.target_version.clone(),
+            downgrade.enabled.to_string(),
         ]);
         fields.extend([
-            header_fields(header),
+            printer.header_fields(header),
             field("Version", quote_go(status.version.as_bytes())),
+            field(
+                "StorageVersion",
+                quote_go(status.storage_version.as_bytes()),
+            ),
             field("DBSize", status.db_size),
+            field("DBSizeInUse", status.db_size_in_use),
+            field("DBSizeQuota", status.db_size_quota),
             field("Leader", status.leader),
             field("IsLearner", status.is_learner),
             field("RaftIndex", status.raft_index),
-            field("RaftTerm", status.raft_term),
             field("RaftAppliedIndex", status.raft_applied_index),
             field("Errors", format_args!("[{}]", status.errors.join(" "))),
-            field("Endpoint", quote_go(name.as_bytes())) + "\n",
+            field("Endpoint", quote_go(name.as_bytes())),
+            field(
+                "DowngradeTargetVersion",
+                quote_go(downgrade.target_version.as_bytes()),
+            ),
+            field("DowngradeEnabled", downgrade.enabled) + "\n",
         ]);
         let downgrade = status.downgrade_info.as_ref().map(|info| {
             Object::default()
@@ -348,28 +368,39 @@ fn report_status(all: &[(&str, StatusResponse)]) -> Report {
         "ENDPOINT",
         "ID",
         "VERSION",
+        "STORAGE VERSION",
         "DB SIZE",
+        "IN USE",
+        "PERCENTAGE NOT IN USE",
+        "QUOTA",
         "IS LEADER",
         "IS LEARNER",
         "RAFT TERM",
         "RAFT INDEX",
         "RAFT APPLIED INDEX",
         "ERRORS",
+        "DOWNGRADE TARGET VERSION",
+        "DOWNGRADE ENABLED",
     ];
     Report::rows(head, &rows)
         .fields(fields)
-        .json(json::list(objects.iter()))
+        .json(to_json_list(&objects))
 }
 
-fn report_hashes(all: &[(&str, HashKVResponse)]) -> Report {
+fn report_hashes(printer: Printer, all: &[(&str, HashKVResponse)]) -> Report {
     let (mut rows, mut fields, mut objects) = (Vec::new(), String::new(), Vec::new());
     for (name, response) in all {
         let header = response.header.as_ref();
-        rows.push([String::from(*name), response.hash.to_string()]);
+        rows.push([
+            String::from(*name),
+            response.hash.to_string(),
+            response.hash_revision.to_string(),
+        ]);
         fields.extend([
-            header_fields(header),
+            printer.header_fields(header),
             field("Endpoint", quote_go(name.as_bytes())),
-            field("Hash", response.hash) + "\n",
+            field("Hash", response.hash),
+            field("HashRevision", response.hash_revision) + "\n",
         ]);
         let object = Object::with_header(header)
             .optional("hash", response.hash)
@@ -381,7 +412,21 @@ fn report_hashes(all: &[(&str, HashKVResponse)]) -> Report {
                 .field("HashKV", object),
         );
     }
-    Report::rows(["ENDPOINT", "HASH"], &rows)
+    Report::rows(["ENDPOINT", "HASH", "HASH REVISION"], &rows)
         .fields(fields)
-        .json(json::list(objects.iter()))
+        .json(to_json_list(&objects))
+}
+
+/// Returns the share of the database that a defragmentation would free, rounded up.
+fn percent_unused(status: &StatusResponse) -> i64 {
+    let used = status.db_size_in_use.saturating_mul(100);
+    100_i64.saturating_sub(used.checked_div(status.db_size).unwrap_or(100))
+}
+
+/// Returns the responses of the endpoints as Go encodes them, with `null` for none.
+fn to_json_list(objects: &[Object]) -> String {
+    if objects.is_empty() {
+        return String::from("null");
+    }
+    json::list(objects.iter())
 }

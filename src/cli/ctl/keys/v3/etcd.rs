@@ -100,9 +100,17 @@ fn adapt(command: Command, mode: Mode) -> Command {
 fn relax(command: Command) -> Command {
     let signed = |flag: Arg| flag.value_parser(value_parser!(i64));
     match command.get_name() {
-        "get" => command.mut_arg("limit", signed).mut_arg("rev", signed),
+        "get" => command.mut_args(|flag| {
+            let id = flag.get_id().as_str();
+            if id == "limit" || id.ends_with("rev") {
+                signed(flag)
+            } else {
+                flag
+            }
+        }),
         "del" => command.mut_arg("range", |flag| {
-            let flag = flag.help("Confirm that a range is meant; has no effect.");
+            let flag = flag
+                .help("Confirm that a range is meant; otherwise a terminal gets 2 s to interrupt.");
             flag.requires(Resettable::Reset)
         }),
         "watch" => command
@@ -126,7 +134,7 @@ fn relax(command: Command) -> Command {
 }
 
 /// Lets each unambiguous beginning of its name stand for a subcommand.
-fn abbreviate(command: Command) -> Command {
+pub(super) fn abbreviate(command: Command) -> Command {
     let longest = |inner: &Command| {
         let alias = inner.get_visible_aliases().next();
         alias.unwrap_or(inner.get_name()).to_owned()

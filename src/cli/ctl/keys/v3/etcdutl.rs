@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::error::{ContextKind, ErrorKind};
 use clap::{ArgMatches, Command, CommandFactory, Parser, ValueHint};
@@ -12,7 +13,7 @@ use oxetcd_system::host::stderr;
 use oxetcd_system::net::tls::Connector;
 
 use super::failure::Failure;
-use super::{Context, Outcome, Printer, etcd, print_version_of, snapshot, subcommand};
+use super::{Context, Outcome, Printer, etcd, hashkv, print_version_of, snapshot, subcommand};
 use crate::frame::mode::Mode;
 use crate::frame::terminal::output;
 use crate::frame::{args, dash, global};
@@ -45,18 +46,33 @@ pub(crate) fn command() -> Command {
             .after_help(help.unwrap_or_default().replace("etcdctl v3", NAME))
     });
     let [format, hex] = global::output_flags();
-    let mut command = Command::new(NAME)
+    let timeout = args::option(
+        "timeout",
+        "DURATION",
+        "Time that defrag waits for the member to stop; 0 is no limit.",
+    )
+    .value_parser(parse_timeout)
+    .default_value("10s")
+    .global(true);
+    let command = Command::new(NAME)
         .about("Check and restore snapshots, and defragment data directories, with the flags and the output of etcd's etcdutl.")
         .version(format!("(oxetcd {VERSION})"))
         .subcommand_required(true)
-        .args([format.help("Output format (default: simple)."), hex.hide(true)])
+        .args([format.help("Output format (default: simple)."), hex.hide(true), timeout])
         .subcommands([
             Command::new("snapshot").about("Check or restore a backup.").subcommand_required(true).subcommands(local),
             DefragFlags::command(),
+            hashkv::command(),
             Command::new("version").about("Print the version of etcd whose commands these are."),
         ]);
+    let mut command = etcd::abbreviate(command);
     command.build();
     command
+}
+
+fn parse_timeout(text: &str) -> Result<Duration, &'static str> {
+    let seconds = global::parse_seconds(text)?;
+    Duration::try_from_secs_f64(seconds).map_err(|_| "expected a duration of 0 or more")
 }
 
 /// Runs a command line.
@@ -95,9 +111,6 @@ pub(crate) fn run(arguments: &[OsString]) -> Result<(), Exit> {
 fn explain_missing_command(error: &clap::Error) -> Option<String> {
     let name = context(error, ContextKind::InvalidSubcommand)?;
     let tip = match name {
-        "hashkv" => {
-            "use 'etcdctl endpoint hashkv' for a running member, or 'etcdutl snapshot status' for a backup"
-        }
         "migrate" => {
             "a member reads older data when it starts; to go from oxetcd to etcd, use etcdctl export and import"
         }
@@ -120,15 +133,20 @@ fn dispatch(matches: &ArgMatches) -> Outcome {
         }
         ("defrag", inner) => {
             let flags: DefragFlags = args::parse(inner)?;
-            Ok(defragment(&flags.data_dir)?)
+            let timeout = inner.get_one::<Duration>("timeout").copied();
+            Ok(defragment(
+                &flags.data_dir,
+                timeout.filter(|limit| !limit.is_zero()),
+            )?)
         }
+        ("hashkv", inner) => hashkv::run(Printer::new(Output::Simple, matches), inner),
         _ => print_version_of(NAME),
     }
 }
 
-fn defragment(path: &Path) -> Result<(), Exit> {
+fn defragment(path: &Path, timeout: Option<Duration>) -> Result<(), Exit> {
     let shown = path.display();
-    let skipped = oxetcd_lifecycle::bootstrap::defragment(path)
+    let skipped = oxetcd_lifecycle::bootstrap::defragment(path, timeout)
         .map_err(|why| Exit::usage(format!("Failed to defragment etcd data[{shown}] ({why})")))?;
     if let Some(why) = skipped {
         stderr::line(format_args!("warning: {shown} is left unchanged: {why}"));

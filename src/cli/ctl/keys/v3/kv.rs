@@ -1,5 +1,9 @@
 //! `etcdctl v3 put`, `get`, `del` and `compact`.
 
+use std::io::{self, IsTerminal};
+use std::thread::sleep;
+use std::time::Duration;
+
 use bytes::Bytes;
 use clap::builder::PossibleValuesParser;
 use clap::{Arg, ArgMatches, Command, value_parser};
@@ -7,18 +11,23 @@ use clap::{Arg, ArgMatches, Command, value_parser};
 use oxetcd_base::proto::{
     CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest, SortOrder, SortTarget,
 };
+use oxetcd_base::util::escape::quote_go;
+use oxetcd_system::host::stderr;
 
 use super::failure::Status;
 use super::grants::Grant;
 use super::print::Format;
 use super::write::{self, Action};
 use super::{
-    Context, Outcome, bytes_arg, describe, hints, number_arg, parse_lease, range_args, read_bytes,
-    read_number, read_range,
+    Context, Outcome, bytes_arg, describe, hints, number_arg, parse_lease, range_args,
+    range_printer, read_bytes, read_number, read_range,
 };
 use crate::change::key_write::flags;
 use crate::frame::args;
 use crate::frame::terminal::password::read_secret;
+
+/// The time that an operator has to interrupt the deletion of a range.
+const RANGE_DELAY: Duration = Duration::from_secs(2);
 
 const ORDERS: [(&str, i32); 2] = [
     ("ASCEND", SortOrder::Ascend as i32),
@@ -145,6 +154,10 @@ pub(super) fn get_command() -> Command {
             &SORT_TARGETS,
         ),
         consistency_flag(),
+        args::switch(
+            "stream",
+            "Print the keys as they arrive, for a range of any size. Excludes other orders and the filters by revision.",
+        ),
         args::switch("keys-only", "Read only the keys, without their values."),
         args::switch(
             "count-only",
@@ -186,10 +199,10 @@ pub(super) fn to_range(matches: &ArgMatches) -> RangeRequest {
         serializable: args::text(matches, "consistency") == Some("s"),
         keys_only: matches.get_flag("keys-only"),
         count_only: matches.get_flag("count-only"),
-        min_mod_revision: read_number(matches, "min-mod-rev"),
-        max_mod_revision: read_number(matches, "max-mod-rev"),
-        min_create_revision: read_number(matches, "min-create-rev"),
-        max_create_revision: read_number(matches, "max-create-rev"),
+        min_mod_revision: read_number(matches, "min-mod-rev").max(0),
+        max_mod_revision: read_number(matches, "max-mod-rev").max(0),
+        min_create_revision: read_number(matches, "min-create-rev").max(0),
+        max_create_revision: read_number(matches, "max-create-rev").max(0),
     }
 }
 
@@ -202,12 +215,32 @@ pub(super) fn get(context: &Context, matches: &ArgMatches) -> Outcome {
     if printer.omits_keys && printer.format != Format::Simple {
         return Err(Status::BadArguments.usage("--print-value-only needs --write-out=simple"));
     }
+    for (kind, min, max) in [
+        (
+            "create",
+            request.min_create_revision,
+            request.max_create_revision,
+        ),
+        ("mod", request.min_mod_revision, request.max_mod_revision),
+    ] {
+        if max > 0 && min > max {
+            let message = format!("--min-{kind}-rev is above --max-{kind}-rev");
+            return Err(Status::BadFeature.usage(message));
+        }
+    }
 
     let context = context.with_grants(vec![Grant::read(&request.key, &request.range_end)]);
     context.run(async |session| {
-        let response = session.client.call(&request).await?;
-        printer.print(&response)?;
-        if response.count == 0 {
+        let count = if matches.get_flag("stream") {
+            let stream = session.client.stream_range(&request).await?;
+            range_printer::print(printer, stream).await?
+        } else {
+            let response = session.client.call(&request).await?;
+            printer.print(&response)?;
+            response.count
+        };
+
+        if count == 0 {
             hints::suggest_tree(context.global.mode, session, &request.key).await;
         }
         Ok(())
@@ -244,6 +277,18 @@ pub(super) fn to_delete(matches: &ArgMatches) -> DeleteRangeRequest {
 pub(super) fn del(context: &Context, matches: &ArgMatches) -> Outcome {
     context.refuse_empty_key(matches)?;
     let request = to_delete(matches);
+
+    // `del KEY VALUE` is a common slip. etcd's program also delays scripts, which nobody would interrupt.
+    let is_unconfirmed = matches.contains_id("end") && !matches.get_flag("range");
+    if is_unconfirmed && context.global.is_etcd_command && io::stderr().is_terminal() {
+        stderr::line(format_args!(
+            "warning: deleting all keys from {} to {} in {RANGE_DELAY:?}; press Ctrl-C to keep them, or add --range not to wait",
+            quote_go(&request.key),
+            quote_go(&request.range_end)
+        ));
+        sleep(RANGE_DELAY);
+    }
+
     let context = context.with_grants(vec![Grant::write(&request.key, &request.range_end)]);
     write::run(&context, matches, Action::Delete(request))
 }

@@ -10,13 +10,13 @@ use oxetcd_base::proto::{
     ResponseHeader,
 };
 use oxetcd_base::util::escape::quote_go;
-use oxetcd_client::Client;
+use oxetcd_client::{Client, Fault};
 use oxetcd_system::host::stderr;
 
 use super::context::Span;
 use super::failure::{Failure, Status};
 use super::json::{self, Object};
-use super::print::{Format, Printer, field, header_fields};
+use super::print::{Format, Printer, field};
 use super::report::Report;
 use super::write::{self, Action};
 use super::{Context, Outcome, describe, format_lease, parse_lease, read_number, subcommand};
@@ -83,10 +83,10 @@ pub(super) fn run(context: &Context, matches: &ArgMatches) -> Outcome {
         let (client, printer) = (&session.client, context.printer);
         let id = || read_number(matches, "id");
         let report = match verb {
-            "grant" => grant(client, read_number(matches, "ttl")).await?,
-            "timetolive" => read_ttl(client, id(), matches.get_flag("keys")).await?,
+            "grant" => grant(client, printer, read_number(matches, "ttl")).await?,
+            "timetolive" => read_ttl(client, printer, id(), matches.get_flag("keys")).await?,
             "keep-alive" => return keep_alive(client, printer, id(), !is_endless).await,
-            _ => list(client).await?,
+            _ => list(client, printer).await?,
         };
         report.print(printer)
     });
@@ -100,7 +100,7 @@ pub(super) fn run(context: &Context, matches: &ArgMatches) -> Outcome {
     })
 }
 
-async fn grant(client: &Client, ttl: i64) -> Outcome<Report> {
+async fn grant(client: &Client, printer: Printer, ttl: i64) -> Outcome<Report> {
     let granted = client.call(&LeaseGrantRequest { ttl, id: 0 }).await;
     let lease = granted.map_err(|error| Failure::from(error).during("grant lease"))?;
 
@@ -115,12 +115,12 @@ async fn grant(client: &Client, ttl: i64) -> Outcome<Report> {
         .field("TTL", lease.ttl)
         .field("Error", serde_json::json!(lease.error));
     Ok(Report::line(line)
-        .fields(format_fields(header, lease.id, lease.ttl))
+        .fields(format_fields(printer, header, lease.id, lease.ttl))
         .json(json))
 }
 
 /// Reads the times of a lease, and with `keys` its keys.
-async fn read_ttl(client: &Client, id: i64, keys: bool) -> Outcome<Report> {
+async fn read_ttl(client: &Client, printer: Printer, id: i64, keys: bool) -> Outcome<Report> {
     let lease = client.call(&LeaseTimeToLiveRequest { id, keys }).await?;
     let (granted, ttl) = (lease.granted_ttl, lease.ttl);
     let header = lease.header.as_ref();
@@ -136,7 +136,7 @@ async fn read_ttl(client: &Client, id: i64, keys: bool) -> Outcome<Report> {
         Report::line(times)
     };
 
-    let mut fields = format_fields(header, lease.id, ttl) + &field("GrantedTTL", granted);
+    let mut fields = format_fields(printer, header, lease.id, ttl) + &field("GrantedTTL", granted);
     fields.extend(lease.keys.iter().map(|key| field("Key", quote_go(key))));
 
     let list = json::list(lease.keys.iter().map(|key| json::bytes(key)));
@@ -148,16 +148,16 @@ async fn read_ttl(client: &Client, id: i64, keys: bool) -> Outcome<Report> {
     Ok(report.fields(fields).json(json))
 }
 
-async fn list(client: &Client) -> Outcome<Report> {
+async fn list(client: &Client, printer: Printer) -> Outcome<Report> {
     let response = client.call(&LeaseLeasesRequest {}).await?;
     let header = response.header.as_ref();
 
     // As etcd prints it, also for one lease.
     let mut lines = vec![format!("found {} leases", response.leases.len())];
-    let mut fields = header_fields(header);
+    let mut fields = printer.header_fields(header);
     for lease in &response.leases {
         lines.push(format_lease(lease.id));
-        fields += &field("ID", lease.id);
+        fields += &printer.lease_field("ID", lease.id);
     }
 
     let objects = response
@@ -168,8 +168,8 @@ async fn list(client: &Client) -> Outcome<Report> {
     Ok(Report::lines(&lines).fields(fields).json(json))
 }
 
-fn format_fields(header: Option<&ResponseHeader>, id: i64, ttl: i64) -> String {
-    header_fields(header) + &field("ID", id) + &field("TTL", ttl)
+fn format_fields(printer: Printer, header: Option<&ResponseHeader>, id: i64, ttl: i64) -> String {
+    printer.header_fields(header) + &printer.lease_field("ID", id) + &field("TTL", ttl)
 }
 
 /// Renews a lease three times per TTL. After the first renewal it outlasts outages: a new leader extends each lease.
@@ -182,7 +182,7 @@ async fn keep_alive(client: &Client, printer: Printer, id: i64, once: bool) -> O
             .field("ID", id)
             .field("TTL", ttl);
         Report::line(line)
-            .fields(format_fields(header, id, ttl))
+            .fields(format_fields(printer, header, id, ttl))
             .json(json)
             .print(printer)?;
 
@@ -197,7 +197,8 @@ async fn keep_alive(client: &Client, printer: Printer, id: i64, once: bool) -> O
                 .keep_alive(id, interval.min(RENEWAL_TIMEOUT_MAX))
                 .await
             {
-                Err(error) if error.is_transient() => {
+                // A follower of etcd passes on the failure of its own request to the leader without a code.
+                Err(error) if error.is_transient() || error.fault() == Fault::Unavailable => {
                     if !std::mem::replace(&mut has_warned, true) {
                         stderr::line(format_args!(
                             "warning: cannot renew the lease, retrying: {error}"

@@ -9,7 +9,7 @@ use oxetcd_base::proto::{
 use oxetcd_base::util::escape::quote_go;
 
 use super::json::{self, Object};
-use super::print::{Format, field, header_fields};
+use super::print::{Printer, field};
 use super::report::Report;
 use super::{Context, Outcome, describe, subcommand};
 use crate::frame::args;
@@ -68,7 +68,7 @@ pub(super) fn run(context: &Context, matches: &ArgMatches) -> Outcome {
     context.run(async |session| {
         let (client, printer) = (&session.client, context.printer);
         let changed = |change: &str, header: Option<ResponseHeader>, members: &[Member]| {
-            let json = Object::with_header(header.as_ref()).optional("members", to_json(members));
+            let json = to_json(printer, header.as_ref(), None, members);
             Report::line(describe_change(read_id(matches), change, header.as_ref())).json(json)
         };
         let report = match verb {
@@ -78,7 +78,7 @@ pub(super) fn run(context: &Context, matches: &ArgMatches) -> Outcome {
                     is_learner: matches.get_flag("learner"),
                 };
                 let name = args::text(matches, "name").unwrap_or_default();
-                report_addition(client.call(&request).await?, name, urls())
+                report_addition(printer, client.call(&request).await?, name, urls())
             }
             "remove" => {
                 let id = read_id(matches);
@@ -101,12 +101,7 @@ pub(super) fn run(context: &Context, matches: &ArgMatches) -> Outcome {
                         linearizable: args::text(matches, "consistency") != Some("s"),
                     })
                     .await?;
-                let report = report_list(&list);
-                if printer.is_hex && printer.format == Format::Json {
-                    report.json(to_hex_json(&list))
-                } else {
-                    report
-                }
+                report_list(printer, &list)
             }
         };
         report.print(printer)
@@ -118,7 +113,12 @@ fn describe_change(id: u64, change: &str, header: Option<&ResponseHeader>) -> St
     format!("Member {id:16x} {change} cluster {cluster:16x}")
 }
 
-fn report_addition(response: MemberAddResponse, name: &str, urls: &str) -> Report {
+fn report_addition(
+    printer: Printer,
+    response: MemberAddResponse,
+    name: &str,
+    urls: &str,
+) -> Report {
     let (header, added) = (
         response.header.as_ref(),
         response.member.unwrap_or_default(),
@@ -136,19 +136,25 @@ fn report_addition(response: MemberAddResponse, name: &str, urls: &str) -> Repor
     });
     let cluster = entries.collect::<Vec<_>>().join(",");
     let [name, cluster, urls] = [name, &cluster, urls].map(|text| quote_go(text.as_bytes()));
-    let json = Object::with_header(header)
-        .field("member", to_object(&added))
-        .optional("members", to_json(&response.members));
+    let json = to_json(printer, header, Some(&added), &response.members);
+    let change = if added.is_learner {
+        "added as learner to"
+    } else {
+        "added to"
+    };
     Report::line(format!(
         "{}\n\nETCD_NAME={name}\nETCD_INITIAL_CLUSTER={cluster}\nETCD_INITIAL_ADVERTISE_PEER_URLS={urls}\n\
          ETCD_INITIAL_CLUSTER_STATE=\"existing\"",
-        describe_change(added.id, "added to", header)
+        describe_change(added.id, change, header)
     ))
     .json(json)
 }
 
-fn report_list(MemberListResponse { header, members }: &MemberListResponse) -> Report {
-    let (mut rows, mut fields) = (Vec::new(), header_fields(header.as_ref()));
+fn report_list(
+    printer: Printer,
+    MemberListResponse { header, members }: &MemberListResponse,
+) -> Report {
+    let (mut rows, mut fields) = (Vec::new(), printer.header_fields(header.as_ref()));
     for member in members {
         let status = if member.name.is_empty() {
             "unstarted"
@@ -163,7 +169,7 @@ fn report_list(MemberListResponse { header, members }: &MemberListResponse) -> R
             member.client_urls.join(","),
             member.is_learner.to_string(),
         ]);
-        fields += &field("ID", member.id);
+        fields += &printer.id_field("ID", member.id);
         fields += &field("Name", quote_go(member.name.as_bytes()));
         for (name, urls) in [
             ("PeerURL", &member.peer_urls),
@@ -181,42 +187,44 @@ fn report_list(MemberListResponse { header, members }: &MemberListResponse) -> R
         "CLIENT ADDRS",
         "IS LEARNER",
     ];
-    let json = Object::with_header(header.as_ref()).optional("members", to_json(members));
+    let json = to_json(printer, header.as_ref(), None, members);
     Report::rows(head, &rows).fields(fields).json(json)
 }
 
-fn to_object(member: &Member) -> Object {
-    Object::default()
-        .optional("ID", member.id)
-        .optional("name", json::text(&member.name))
-        .optional("peerURLs", json::texts(&member.peer_urls))
-        .optional("clientURLs", json::texts(&member.client_urls))
-        .optional("isLearner", member.is_learner)
-}
-
-fn to_json(members: &[Member]) -> String {
-    json::list(members.iter().map(to_object))
-}
-
-/// Returns the JSON of `--hex`, with etcd's spelling of `clientURLS`.
-fn to_hex_json(list: &MemberListResponse) -> Object {
-    let hex = |id: u64| format!("\"{id:x}\"");
-    let urls = |urls: &[String]| match urls {
-        [] => String::from("null"),
-        urls => json::texts(urls),
+/// Returns a response about members. With `--hex`, its IDs are strings.
+fn to_json(
+    printer: Printer,
+    header: Option<&ResponseHeader>,
+    added: Option<&Member>,
+    members: &[Member],
+) -> Object {
+    let format_id = |id: u64| {
+        if printer.is_hex {
+            format!("\"{id:x}\"")
+        } else {
+            id.to_string()
+        }
     };
-    let members = list.members.iter().map(|member| {
+    let format_header = |header: &ResponseHeader| {
         Object::default()
-            .field("ID", hex(member.id))
-            .field("name", json::text(&member.name))
-            .field("peerURLs", urls(&member.peer_urls))
-            .field("clientURLS", urls(&member.client_urls))
-    });
-    let header = list.header.clone().unwrap_or_default();
-    let header = Object::default()
-        .field("cluster_id", hex(header.cluster_id))
-        .field("member_id", hex(header.member_id))
-        .field("raft_term", header.raft_term);
-    let json = Object::default().field("header", header);
-    json.optional("members", json::list(members))
+            .optional("cluster_id", format_id(header.cluster_id))
+            .optional("member_id", format_id(header.member_id))
+            .optional("revision", header.revision)
+            .optional("raft_term", header.raft_term)
+            .to_string()
+    };
+    let format_member = |member: &Member| {
+        Object::default()
+            .optional("ID", format_id(member.id))
+            .optional("name", json::text(&member.name))
+            .optional("peerURLs", json::texts(&member.peer_urls))
+            .optional("clientURLs", json::texts(&member.client_urls))
+            .optional("isLearner", member.is_learner)
+            .to_string()
+    };
+
+    Object::default()
+        .optional("header", header.map(format_header).unwrap_or_default())
+        .optional("member", added.map(format_member).unwrap_or_default())
+        .optional("members", json::list(members.iter().map(format_member)))
 }

@@ -9,6 +9,7 @@ pub(crate) mod etcdutl;
 mod failure;
 pub(crate) mod fallback;
 mod grants;
+mod hashkv;
 pub(crate) mod hints;
 mod json;
 mod kv;
@@ -16,6 +17,7 @@ mod lease;
 mod lock;
 mod member;
 mod print;
+mod range_printer;
 mod report;
 mod restore;
 mod role;
@@ -92,6 +94,7 @@ const VERBS: &[Verb] = &[
     verb("role", role::command, role::run, Span::Long, policy::request),
     verb("snapshot", snapshot::command, snapshot::run, Span::Long, policy::snapshot),
     verb("version", version_command, print_version, Span::Short, policy::offline),
+    verb("options", options_command, print_options, Span::Short, policy::offline),
 ];
 
 /// Returns the command line.
@@ -105,7 +108,7 @@ pub(crate) fn command() -> Command {
              etcdctl v3 get --prefix /service/\n\
              \n\
              The v3 keyspace is separate from the v2 keys of the other commands. Flags and output are those of etcd's \
-             etcdctl 3.5; the global options and the exit status are those of this program. Also works with etcd 3.3 \
+             etcdctl 3.7; the global options and the exit status are those of this program. Also works with etcd 3.3 \
              and later.",
         )
         .args(global::output_flags())
@@ -137,8 +140,10 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     let is_list = inner.and_then(ArgMatches::subcommand_name) == Some("list");
     let lists_members = name == Some("member") && is_list;
     // etcd's program finds these after the call, or not at all.
-    if printer.is_hex && printer.format != Format::Simple && !lists_members {
-        return Err(Exit::usage("--hex needs --write-out=simple"));
+    let has_hex =
+        matches!(printer.format, Format::Simple | Format::Fields) || name == Some("member");
+    if printer.is_hex && !has_hex {
+        return Err(Exit::usage("--hex needs --write-out=simple or fields"));
     }
     if printer.format == Format::Table
         && !lists_members
@@ -184,6 +189,19 @@ fn print_version_of(program: &str) -> Outcome {
     Ok(output::print(&format!(
         "{program} version: {version}\nAPI version: {api}\n"
     ))?)
+}
+
+fn options_command() -> Command {
+    describe("options", "Print the global options.", 0)
+}
+
+fn print_options(context: &Context, _: &ArgMatches) -> Outcome {
+    let flags = global::flags(context.global.mode).into_iter();
+    let mut command = Command::new("options")
+        .args(flags.filter(Arg::is_global_set))
+        .disable_help_flag(true)
+        .help_template("{all-args}");
+    Ok(output::print_help(&command.render_help().to_string())?)
 }
 
 /// Returns a positional argument of any bytes.

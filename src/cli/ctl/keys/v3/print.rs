@@ -10,9 +10,9 @@ use oxetcd_base::proto::{
 };
 use oxetcd_base::util::escape::{escape_bytes, quote_go};
 
-use super::Outcome;
 use super::failure::{Failure, Status};
 use super::json::{self, Object};
+use super::{Outcome, format_lease};
 use crate::Output;
 use crate::frame::args;
 use crate::frame::terminal::output;
@@ -79,28 +79,68 @@ impl Printer {
     ///
     /// The format is a table, or stdout cannot be written.
     pub(super) fn print(self, response: &impl Print) -> Outcome {
-        let mut lines = Lines {
-            printer: self,
-            bytes: Vec::new(),
-        };
+        let mut lines = Lines::new(self);
         match self.format {
             Format::Simple => response.write_simple(&mut lines),
             Format::Fields => response.write_fields(&mut lines),
             Format::Json => lines.line(response.to_json().to_string()),
             Format::Table => return Err(self.unsupported()),
         }
-        Ok(output::print_bytes(&lines.bytes)?)
+        lines.print()
+    }
+
+    /// Returns a header in the format `fields`. A response that is not about keys has no revision.
+    pub(super) fn header_fields(self, header: Option<&ResponseHeader>) -> String {
+        let header = header.cloned().unwrap_or_default();
+        let mut fields = self.id_field("ClusterID", header.cluster_id);
+        fields += &self.id_field("MemberID", header.member_id);
+        if header.revision > 0 {
+            fields += &field("Revision", header.revision);
+        }
+        fields + &field("RaftTerm", header.raft_term)
+    }
+
+    /// Returns the field with the ID of a member or a cluster.
+    pub(super) fn id_field(self, name: &str, id: u64) -> String {
+        if self.is_hex {
+            return field(name, format_args!("{id:x}"));
+        }
+        field(name, id)
+    }
+
+    /// Returns the field with the ID of a lease.
+    pub(super) fn lease_field(self, name: impl Display, id: i64) -> String {
+        if self.is_hex {
+            return field(name, format_lease(id));
+        }
+        field(name, id)
     }
 }
 
 impl Lines {
+    pub(super) fn new(printer: Printer) -> Self {
+        Self {
+            printer,
+            bytes: Vec::new(),
+        }
+    }
+
+    pub(super) fn print(self) -> Outcome {
+        Ok(output::print_bytes(&self.bytes)?)
+    }
+
+    /// Adds a text without a line break.
+    pub(super) fn text(&mut self, text: &str) {
+        self.bytes.extend_from_slice(text.as_bytes());
+    }
+
     fn line(&mut self, line: impl AsRef<[u8]>) {
         self.bytes.extend_from_slice(line.as_ref());
         self.bytes.push(b'\n');
     }
 
     /// Adds keys and their values in the simple format.
-    fn pairs<'a>(&mut self, kvs: impl IntoIterator<Item = &'a KeyValue>) {
+    pub(super) fn pairs<'a>(&mut self, kvs: impl IntoIterator<Item = &'a KeyValue>) {
         let Printer {
             omits_keys, is_hex, ..
         } = self.printer;
@@ -115,23 +155,23 @@ impl Lines {
         }
     }
 
-    fn field(&mut self, name: impl Display, value: impl Display) {
+    pub(super) fn field(&mut self, name: impl Display, value: impl Display) {
         self.bytes.extend(field(name, value).bytes());
     }
 
-    fn header(&mut self, header: Option<&ResponseHeader>) {
-        self.bytes.extend(header_fields(header).bytes());
+    pub(super) fn header(&mut self, header: Option<&ResponseHeader>) {
+        self.text(&self.printer.header_fields(header));
     }
 
     /// Adds the fields of keys, with `prefix` before each name.
-    fn keys<'a>(&mut self, prefix: &str, kvs: impl IntoIterator<Item = &'a KeyValue>) {
+    pub(super) fn keys<'a>(&mut self, prefix: &str, kvs: impl IntoIterator<Item = &'a KeyValue>) {
         for kv in kvs {
             self.field(format_args!("{prefix}Key"), quote_go(&kv.key));
             self.field(format_args!("{prefix}CreateRevision"), kv.create_revision);
             self.field(format_args!("{prefix}ModRevision"), kv.mod_revision);
             self.field(format_args!("{prefix}Version"), kv.version);
             self.field(format_args!("{prefix}Value"), quote_go(&kv.value));
-            self.field(format_args!("{prefix}Lease"), kv.lease);
+            self.text(&self.printer.lease_field(format!("{prefix}Lease"), kv.lease));
         }
     }
 }
@@ -260,29 +300,24 @@ impl Print for WatchResponse {
                 .key("kv", event.kv.as_ref())
                 .key("prev_kv", event.prev_kv.as_ref())
         });
+        let events = if self.events.is_empty() {
+            String::from("null")
+        } else {
+            json::list(events)
+        };
         Object::default()
             .field("Header", Object::from_header(self.header.as_ref()))
-            .field("Events", json::list(events))
+            .field("Events", events)
             .field("CompactRevision", self.compact_revision)
             .field("Canceled", self.canceled)
             .field("Created", self.created)
+            .field("CancelReason", json::text(&self.cancel_reason))
     }
 }
 
 /// Returns a line of the format `fields`.
 pub(super) fn field(name: impl Display, value: impl Display) -> String {
     format!("\"{name}\" : {value}\n")
-}
-
-pub(super) fn header_fields(header: Option<&ResponseHeader>) -> String {
-    let header = header.cloned().unwrap_or_default();
-    [
-        field("ClusterID", header.cluster_id),
-        field("MemberID", header.member_id),
-        field("Revision", header.revision),
-        field("RaftTerm", header.raft_term),
-    ]
-    .concat()
 }
 
 pub(super) fn event_type(event: &Event) -> &'static str {

@@ -4,7 +4,7 @@ use oxetcd_base::proto::ResponseHeader;
 
 use super::Outcome;
 use super::json::Object;
-use super::print::{self, Format, Printer};
+use super::print::{Format, Printer};
 use crate::frame::terminal::{output, table};
 
 /// A result in each format that it has.
@@ -35,11 +35,15 @@ impl Report {
     }
 
     /// Creates the report of a change, whose response has only a header.
-    pub(super) fn done(line: impl AsRef<[u8]>, header: Option<ResponseHeader>) -> Self {
+    pub(super) fn done(
+        printer: Printer,
+        line: impl AsRef<[u8]>,
+        header: Option<ResponseHeader>,
+    ) -> Self {
         let header = header.as_ref();
         Self::line(line)
             .json(Object::with_header(header))
-            .fields(print::header_fields(header))
+            .fields(printer.header_fields(header))
     }
 
     /// Creates a report whose simple format has the cells of a row separated by commas.
@@ -77,16 +81,21 @@ impl Report {
 fn format_table<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> String {
     let widths = table::measure_columns(head, rows);
     let line = |cell: &dyn Fn(usize, usize) -> String| {
-        let cells = (0..N).map(|column| format!("| {} ", cell(column, widths[column])));
-        cells.collect::<String>() + "|\n"
+        let cells = (0..N).map(|column| format!("│ {} ", cell(column, widths[column])));
+        cells.collect::<String>() + "│\n"
     };
-    let rule = widths.map(|width| "-".repeat(width + 2)).join("+");
+    let rule = |joint| widths.map(|width| "─".repeat(width + 2)).join(joint);
     let head = line(&|column, width| format!("{:^width$}", head[column]));
     let rows = rows
         .iter()
         .map(|row| line(&|column, width| format!("{:>width$}", row[column])));
     let rows: String = rows.collect();
-    format!("+{rule}+\n{head}+{rule}+\n{rows}+{rule}+\n")
+
+    let mut table = format!("┌{}┐\n{head}", rule("┬"));
+    if !rows.is_empty() {
+        table += &format!("├{}┤\n{rows}", rule("┼"));
+    }
+    table + &format!("└{}┘\n", rule("┴"))
 }
 
 /// Formats a size as etcd's program does: with a decimal only below 10.

@@ -11,7 +11,7 @@ use oxetcd_client::Client;
 use oxetcd_client::v3::prefix_end;
 
 use super::json::{self, Object};
-use super::print::{field, header_fields};
+use super::print::{Printer, field};
 use super::report::Report;
 use super::{Context, Outcome, ZERO, describe, range_args, read_bytes, read_range, subcommand};
 use crate::frame::args;
@@ -61,12 +61,13 @@ pub(super) fn run(context: &Context, matches: &ArgMatches) -> Outcome {
     let role = matches.try_get_one::<String>("role").ok().flatten();
     let role = role.cloned().unwrap_or_default();
     context.run(async |session| {
-        let client = &session.client;
+        let (client, printer) = (&session.client, context.printer);
         let done = |change: &str| format!("Role {role} {change}");
         let report = match verb {
             "add" => {
                 let line = done("created");
                 Report::done(
+                    printer,
                     line,
                     client
                         .call(&AuthRoleAddRequest { name: role })
@@ -77,6 +78,7 @@ pub(super) fn run(context: &Context, matches: &ArgMatches) -> Outcome {
             "delete" => {
                 let line = done("deleted");
                 Report::done(
+                    printer,
                     line,
                     client.call(&AuthRoleDeleteRequest { role }).await?.header,
                 )
@@ -92,7 +94,7 @@ pub(super) fn run(context: &Context, matches: &ArgMatches) -> Outcome {
                     range_end,
                 });
                 let request = AuthRoleGrantPermissionRequest { name: role, perm };
-                Report::done(line, client.call(&request).await?.header)
+                Report::done(printer, line, client.call(&request).await?.header)
             }
             "revoke-permission" => {
                 let (key, range_end) = read_range(matches);
@@ -112,9 +114,9 @@ pub(super) fn run(context: &Context, matches: &ArgMatches) -> Outcome {
                     key: key.max(ZERO),
                     range_end,
                 };
-                Report::done(line.concat(), client.call(&request).await?.header)
+                Report::done(printer, line.concat(), client.call(&request).await?.header)
             }
-            "get" => read(client, role).await?,
+            "get" => read(client, printer, role).await?,
             _ => {
                 let list = client.call(&AuthRoleListRequest {}).await?;
                 let (header, roles) = (list.header.as_ref(), &list.roles);
@@ -123,20 +125,21 @@ pub(super) fn run(context: &Context, matches: &ArgMatches) -> Outcome {
                     .map(|role| format!(" {}", quote_go(role.as_bytes())));
                 let fields = format!(
                     "{}\"Roles\" :{}\n",
-                    header_fields(header),
+                    printer.header_fields(header),
                     quoted.collect::<String>()
                 );
                 let json = Object::with_header(header).optional("roles", json::texts(roles));
                 Report::lines(roles).fields(fields).json(json)
             }
         };
-        report.print(context.printer)
+        report.print(printer)
     })
 }
 
 /// Reads the permissions of a role.
-pub(super) async fn read(client: &Client, role: String) -> Outcome<Report> {
+pub(super) async fn read(client: &Client, printer: Printer, role: String) -> Outcome<Report> {
     let mut report = Report::line(format!("Role {role}"));
+    let is_root = role == "root";
     let response = client.call(&AuthRoleGetRequest { role }).await?;
     let (header, permissions) = (response.header.as_ref(), &response.perm);
     for (title, other) in [
@@ -144,6 +147,10 @@ pub(super) async fn read(client: &Client, role: String) -> Outcome<Report> {
         ("KV Write:\n", PermissionType::Read),
     ] {
         report.simple.extend(title.bytes());
+        if is_root && permissions.is_empty() {
+            // Older servers do not list the access that this role always has.
+            report.simple.extend(b"\t[, <open ended>\n");
+        }
         for Permission { key, range_end, .. } in permissions
             .iter()
             .filter(|one| one.perm_type != other as i32)
@@ -151,7 +158,7 @@ pub(super) async fn read(client: &Client, role: String) -> Outcome<Report> {
             report
                 .simple
                 .extend([&b"\t"[..], &format_range(key, range_end)].concat());
-            if prefix_end(key) == range_end {
+            if !key.is_empty() && prefix_end(key) == range_end {
                 report
                     .simple
                     .extend([&b" (prefix "[..], key, b")"].concat());
@@ -159,7 +166,7 @@ pub(super) async fn read(client: &Client, role: String) -> Outcome<Report> {
             report.simple.push(b'\n');
         }
     }
-    let mut fields = header_fields(header);
+    let mut fields = printer.header_fields(header);
     for one in permissions {
         let kind = usize::try_from(one.perm_type).ok();
         let kind = kind.and_then(|kind| PermissionType::NAMES.get(kind));

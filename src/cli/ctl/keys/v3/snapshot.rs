@@ -5,12 +5,13 @@ use std::path::{Path, PathBuf};
 
 use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
 
+use oxetcd_base::proto::MINOR_VERSION;
 use oxetcd_lifecycle::backup::{Backup, Description, Input};
 use oxetcd_lifecycle::upstream::etcd3;
 use oxetcd_system::host::stderr;
 
 use super::failure::{Failure, Status};
-use super::json::Object;
+use super::json::{self, Object};
 use super::print::field;
 use super::report::{Report, format_size};
 use super::restore::{invalid, restore};
@@ -33,7 +34,7 @@ pub(super) fn command() -> Command {
         .subcommand_required(true)
         .subcommands([
             describe("snapshot save etcd.snap", "Save a backup from one endpoint.", 1).arg(file("Output file; - for stdout.")),
-            describe("snapshot status etcd.snap -w table", "Verify a backup, and print its hash, revision, keys and size.", 1)
+            describe("snapshot status etcd.snap -w table", "Verify a backup, and print its hash, revision, keys, size and version.", 1)
                 .arg(file("Backup, or snapshot of etcd 3.4 to 3.7; - for stdin.")),
             describe(
                 "snapshot restore etcd.snap --data-dir /var/lib/etcd",
@@ -82,13 +83,14 @@ fn save(context: &Context, path: &Path) -> Outcome {
     }
     let cannot_write = snapshot::cannot_write(path);
     let mut next = Destination::create(path).map_err(&cannot_write)?;
-    let mut written = Ok(());
+    let (mut written, mut version) = (Ok(()), String::new());
     context.run(async |session| {
         let reading = session.client.read_snapshot(|piece| {
             written = next.append(&piece);
             written.is_ok()
         });
-        Ok(reading.await?)
+        version = reading.await?;
+        Ok(())
     })?;
     written.map_err(&cannot_write)?;
     // Our members end a backup with etcd's checksum too.
@@ -100,10 +102,11 @@ fn save(context: &Context, path: &Path) -> Outcome {
         stderr::line("Snapshot saved to stdout");
         return Ok(());
     }
-    Ok(output::print(&format!(
-        "Snapshot saved at {}\n",
-        path.display()
-    ))?)
+    output::print(&format!("Snapshot saved at {}\n", path.display()))?;
+    if !version.is_empty() {
+        output::print(&format!("Server version {version}\n"))?;
+    }
+    Ok(())
 }
 
 /// Names the way to a backup if the login may have failed for lack of a quorum.
@@ -121,8 +124,9 @@ fn read_status(path: &Path) -> Result<Report, Exit> {
     let etcd3::Totals {
         hash,
         revision,
-        entries,
+        keys,
         bytes,
+        version,
     } = if etcd3::is_database(&mut input).map_err(invalid(path))? {
         let totals = etcd3::read_totals(&mut input).map_err(invalid(path))?;
         warn_unless_restorable(path, &mut input);
@@ -134,28 +138,35 @@ fn read_status(path: &Path) -> Result<Report, Exit> {
         etcd3::Totals {
             hash: checksum(&mut input).map_err(invalid(path))?,
             revision: v3.revision.max(1),
-            entries: summary.keys as u64,
+            keys: summary.keys as u64,
             bytes: summary.bytes,
+            version: String::from(MINOR_VERSION),
         }
     };
     let row = [
         format!("{hash:x}"),
         revision.to_string(),
-        entries.to_string(),
+        keys.to_string(),
         format_size(bytes),
+        version.clone(),
     ];
     let fields = [
         field("Hash", hash),
         field("Revision", revision),
-        field("Keys", entries),
+        field("Keys", keys),
         field("Size", bytes),
+        field("Version", &version),
     ];
     let json = Object::default()
         .field("hash", hash)
         .field("revision", revision)
-        .field("totalKey", entries)
-        .field("totalSize", bytes);
-    let report = Report::rows(["HASH", "REVISION", "TOTAL KEYS", "TOTAL SIZE"], &[row]);
+        .field("totalKey", keys)
+        .field("totalSize", bytes)
+        .field("version", json::text(&version));
+    let report = Report::rows(
+        ["HASH", "REVISION", "TOTAL KEYS", "TOTAL SIZE", "VERSION"],
+        &[row],
+    );
     Ok(report.fields(fields.concat()).json(json))
 }
 

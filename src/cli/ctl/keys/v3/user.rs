@@ -139,7 +139,7 @@ pub(super) fn run(context: &Context, matches: &ArgMatches) -> Outcome {
         _ => (given, String::new()),
     };
     context.run(async |session| {
-        let client = &session.client;
+        let (client, printer) = (&session.client, context.printer);
         let report = match verb {
             "add" => {
                 let line = format!("User {name} created");
@@ -150,7 +150,7 @@ pub(super) fn run(context: &Context, matches: &ArgMatches) -> Outcome {
                     options,
                     ..Default::default()
                 };
-                Report::done(line, client.call(&request).await?.header)
+                Report::done(printer, line, client.call(&request).await?.header)
             }
             "passwd" => {
                 let request = AuthUserChangePasswordRequest {
@@ -158,11 +158,16 @@ pub(super) fn run(context: &Context, matches: &ArgMatches) -> Outcome {
                     password,
                     ..Default::default()
                 };
-                Report::done("Password updated", client.call(&request).await?.header)
+                Report::done(
+                    printer,
+                    "Password updated",
+                    client.call(&request).await?.header,
+                )
             }
             "delete" => {
                 let line = format!("User {name} deleted");
                 Report::done(
+                    printer,
                     line,
                     client.call(&AuthUserDeleteRequest { name }).await?.header,
                 )
@@ -170,11 +175,12 @@ pub(super) fn run(context: &Context, matches: &ArgMatches) -> Outcome {
             "grant-role" => {
                 let line = format!("Role {role} is granted to user {name}");
                 let request = AuthUserGrantRoleRequest { user: name, role };
-                Report::done(line, client.call(&request).await?.header)
+                Report::done(printer, line, client.call(&request).await?.header)
             }
             "revoke-role" => {
                 let line = format!("Role {role} is revoked from user {name}");
                 Report::done(
+                    printer,
                     line,
                     client
                         .call(&AuthUserRevokeRoleRequest { name, role })
@@ -189,7 +195,7 @@ pub(super) fn run(context: &Context, matches: &ArgMatches) -> Outcome {
                 Report::lines(&list.users).json(json.optional("users", json::texts(&list.users)))
             }
         };
-        report.print(context.printer)
+        report.print(printer)
     })
 }
 
@@ -207,7 +213,9 @@ async fn show(context: &Context, client: &Client, name: String, has_detail: bool
     output::print(&title)?;
     for role in user.roles {
         output::print("\n")?;
-        role::read(client, role).await?.print(context.printer)?;
+        role::read(client, context.printer, role)
+            .await?
+            .print(context.printer)?;
     }
     Ok(())
 }

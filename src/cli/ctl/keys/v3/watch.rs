@@ -4,15 +4,16 @@ use std::ffi::OsString;
 
 use clap::{ArgMatches, Command};
 
-use oxetcd_base::proto::{WatchCreateRequest, WatchResponse};
+use oxetcd_base::proto::{ResponseHeader, WatchCreateRequest, WatchResponse};
 use oxetcd_base::util::escape::quote_go;
+use oxetcd_client::Client;
 use oxetcd_client::v3::{Error, Watch, WatchEvent};
 use oxetcd_system::host::program::explain_error;
 use oxetcd_system::host::stderr;
 
 use super::failure::{Failure, Status};
 use super::grants::Grant;
-use super::print::event_type;
+use super::print::{Format, event_type};
 use super::{Context, Outcome, bytes_arg, number_arg, range_args, read_number, read_range};
 use crate::Exit;
 use crate::frame::args;
@@ -66,7 +67,16 @@ pub(super) fn run(context: &Context, matches: &ArgMatches) -> Outcome {
         let mut watch = Watch::start(session.client.clone(), request);
         let mut is_lost = false;
         loop {
-            match watch.next().await.map_err(explain_end)? {
+            let event = watch.next().await;
+            if let Err(Error::Compacted(revision)) = event
+                && context.printer.format == Format::Json
+            {
+                context
+                    .printer
+                    .print(&describe_compaction(&session.client, revision))?;
+            }
+
+            match event.map_err(explain_end)? {
                 WatchEvent::Events(response) => {
                     context.printer.print(&response)?;
                     run_for_events(context, &command, &response).await?;
@@ -85,6 +95,20 @@ pub(super) fn run(context: &Context, matches: &ArgMatches) -> Outcome {
             }
         }
     })
+}
+
+/// Returns the last response of a watch whose events were compacted. Scripts read from it where they can resume.
+fn describe_compaction(client: &Client, compact_revision: i64) -> WatchResponse {
+    let cluster_id = client.cluster_id().unwrap_or_default();
+    WatchResponse {
+        header: Some(ResponseHeader {
+            cluster_id: u64::from_str_radix(&cluster_id, 16).unwrap_or_default(),
+            ..ResponseHeader::default()
+        }),
+        compact_revision,
+        canceled: true,
+        ..WatchResponse::default()
+    }
 }
 
 /// Returns the failure of a watch that has ended. If a member has ended it, etcd's form begins with etcd's words.

@@ -48,16 +48,18 @@ pub(super) fn run(context: &Context, matches: &ArgMatches, action: Action) -> Ou
             Action::Put(request) => write.printer.print(&client.call(request).await?),
             Action::Delete(request) => write.printer.print(&client.call(request).await?),
             Action::Transaction(request) => write.printer.print(&client.call(request).await?),
-            Action::Revoke(id) => revoke(&client, *id).await?.print(write.printer),
+            Action::Revoke(id) => revoke(&client, write.printer, *id)
+                .await?
+                .print(write.printer),
         }
     })
 }
 
-async fn revoke(client: &Client, id: i64) -> Outcome<Report> {
+async fn revoke(client: &Client, printer: Printer, id: i64) -> Outcome<Report> {
     let revoked = client.call(&LeaseRevokeRequest { id }).await;
     let response = revoked.map_err(|error| Failure::from(error).during("revoke lease"))?;
     let line = format!("lease {} revoked", format_lease(id));
-    Ok(Report::done(line, response.header))
+    Ok(Report::done(printer, line, response.header))
 }
 
 /// Makes `write` a change. In etcd's mode too, the exit status is that of `apply`.

@@ -266,7 +266,7 @@ impl<R: Read + Seek> Buckets<R> {
     }
 
     /// Calls `visit` for each entry of a bucket; a missing one is empty.
-    fn visit(
+    pub(super) fn visit(
         &mut self,
         bucket: &str,
         mut visit: impl FnMut(&mut Bolt<R>, Entry) -> Result<(), Error>,
@@ -305,7 +305,7 @@ fn read_key(
 }
 
 /// Decodes a revision that is stored near `offset`.
-fn decode_revision(bytes: &[u8], offset: u64) -> Result<i64, Error> {
+pub(super) fn decode_revision(bytes: &[u8], offset: u64) -> Result<i64, Error> {
     let parts = bytes.split_first_chunk();
     let parts = parts.filter(|(_, rest)| rest.len() == 9 && rest[0] == b'_');
     let revision = parts.map(|(main, _)| i64::from_be_bytes(*main));
@@ -313,6 +313,6 @@ fn decode_revision(bytes: &[u8], offset: u64) -> Result<i64, Error> {
     revision.ok_or(Error::damaged("a revision is malformed", offset))
 }
 
-fn to_excerpt(text: &[u8]) -> String {
+pub(super) fn to_excerpt(text: &[u8]) -> String {
     String::from_utf8_lossy(&text[..text.len().min(80)]).into_owned()
 }

@@ -21,7 +21,7 @@ use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 use self::access::Access;
 use self::bolt::Bolt;
 use self::buckets::Buckets;
-pub use self::totals::{Totals, read_totals};
+pub use self::totals::{HashError, KeysHash, Totals, hash_keys, read_totals};
 
 /// A size of which that of every database is a multiple.
 const BLOCK_BYTES: u64 = 512;

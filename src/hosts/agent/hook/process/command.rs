@@ -39,9 +39,10 @@ const CODE_TIMED_OUT: u8 = 124;
 
 /// The environment variables that hold or point to this process's credentials. A command that runs
 /// as another user does not inherit them.
-const CREDENTIALS: [&str; 10] = [
+const CREDENTIALS: [&str; 11] = [
     "ETCDCTL_USER",
     "ETCDCTL_PASSWORD",
+    "ETCDCTL_AUTH_JWT_TOKEN",
     "ETCDCTL_CERT",
     "ETCDCTL_KEY",
     "ETCDCTL_USERNAME",

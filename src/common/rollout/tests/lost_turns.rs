@@ -244,6 +244,21 @@ fn the_first_voter_goes_without_another_even_after_a_worker_has_passed() {
 }
 
 #[test]
+fn while_a_voter_is_down_a_worker_tries_a_change_first() {
+    for hosts in ["m1 m2 m3 w1", "m1 m2 m3"] {
+        let mut site = reporting(hosts);
+        site.switch_off("m3");
+        site.wait(1);
+
+        if hosts.ends_with("w1") {
+            assert_ne!(site.ask("m1/wide", 2), "ok");
+            site.update("w1/wide", 2);
+        }
+        assert_eq!(site.ask("m1/wide", 2), "ok");
+    }
+}
+
+#[test]
 fn the_assumed_turn_of_a_dead_host_ends_after_a_restore_and_halts_nothing() {
     let mut site = reporting("a b");
     site.reports.remove("a");

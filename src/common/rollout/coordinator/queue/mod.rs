@@ -444,6 +444,7 @@ impl<'a> Queue<'a> {
         let awaits_canary = waiter.rank == Rank::Faulty
             && !rollout.is_known_good(wanted)
             && !rollout.has_started(participant, wanted);
+        let awaits_worker = voters::awaits_worker(self.state, &waiter.planned);
         let goes_first = |host: &str, other: &Participant| {
             let latest = other.latest_view();
             let lacks_change = latest.index < wanted.index && !latest.has_values_of(wanted);
@@ -453,6 +454,9 @@ impl<'a> Queue<'a> {
             match other.priority {
                 Priority::Skipped | Priority::Released => false,
                 _ if self.state.has_primary(host, &other.hook) => false,
+                _ if awaits_worker && !self.state.voters.contains(host) => {
+                    !other.has_passed_with(wanted) && !is_faulty(self.state, rollout, host, other)
+                }
                 _ if waiter.rank == Rank::Faulty => {
                     awaits_canary && lacks_change && !is_faulty(self.state, rollout, host, other)
                 }

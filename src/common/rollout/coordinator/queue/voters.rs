@@ -18,6 +18,19 @@ pub(super) fn check_live(state: &FleetState, waiter: &Waiter<'_>) -> Option<Bloc
     })
 }
 
+/// Returns whether the `planned` turn is that of a voter that lets a worker try the change first, because another voter is down.
+pub(super) fn awaits_worker(state: &FleetState, planned: &Disruption<'_>) -> bool {
+    let is_unproven = |hook: Hook<'_>| {
+        hook.participant.wanted().is_some_and(|wanted| {
+            !hook.rollout.has_tried(hook.participant, wanted) && !hook.rollout.is_known_good(wanted)
+        })
+    };
+
+    state.voters.contains(planned.host)
+        && state.voters.iter().any(|voter| state.is_silent(voter))
+        && planned.hook.is_some_and(is_unproven)
+}
+
 /// Returns the voter among `holders` whose result the `planned` turn of another voter must await.
 ///
 /// A change may harm only members, for example by closing the peer port. So its success on a worker

@@ -4,6 +4,7 @@ The case `hooks` of tests/system checks them on real systemd.
 """
 
 import json
+import time
 
 import pytest
 from fixture.fleet import write_private
@@ -160,6 +161,20 @@ def test_a_rollback_stops_and_disables_the_unit_that_it_removes(programs, proces
     site.put("two")
     wait_for(lambda: has_state(host, "up to date"), "the correction is applied", interval=0.2)
     assert (host.read(FILE), read_unit(host)) == ("two", (True, True))
+
+
+def test_a_stopped_unit_gets_the_file_that_it_needs_although_its_reload_fails(programs, processes):
+    site = Units(programs, processes)
+    [host] = site.workers
+    write_private(host.root / "etc/systemd/system/app.service", UNIT)
+    (host.root / "run/broken.app.service").touch()
+    site.add_hook("failing", templates=[TEMPLATE], command="echo >>/srv/runs; systemctl reload app")
+
+    # The first attempt and its rollback are two runs.
+    wait_for(lambda: len(host.read("/srv/runs")) >= 4, "the hook has tried again twice")
+    for _ in range(20):
+        assert host.read(FILE) == "one"
+        time.sleep(0.1)
 
 
 def test_an_event_hook_paces_its_restarts_and_notices_a_dead_unit(programs, processes):

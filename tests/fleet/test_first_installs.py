@@ -147,11 +147,12 @@ def test_a_service_of_a_site_gets_its_last_good_settings_while_an_edit_has_the_t
     wait_for(lambda: new.read("/srv/web.conf") == "two\n", "w2 takes its turn")
 
 
-def test_a_service_gets_its_first_files_although_the_command_fails_until_it_runs(programs, processes):
+@pytest.mark.parametrize("settings", [{}, {"verify": "test -e running"}], ids=["plain", "with turns"])
+def test_a_service_gets_its_first_files_although_the_command_fails_until_it_runs(programs, processes, settings):
     member = Fleet(programs, processes, 1).members[0].start().wait_until_served()
     host = HookHost(programs, processes, "n1", f"unix://{member.socket}")
     host.put("one")
-    host.configure(command="echo >>runs; test -e running", on_failure=None).start()
+    host.configure(command="echo >>runs; test -e running", on_failure=None, **settings).start()
 
     # The first attempt and its rollback are two runs.
     runs = host.folder / "runs"

@@ -113,6 +113,11 @@ impl FirstRun {
         self.health == Some(EarlierHealth::Passing)
     }
 
+    /// Returns whether a failed attempt keeps its files, because the service may need them to start.
+    pub(super) fn keeps_files(&self) -> bool {
+        self.is_removal_futile && !self.is_service_live()
+    }
+
     /// Returns whether to probe the service before asking for a turn. The probe is repeated while
     /// the service counts as down, in case it has started since.
     pub(super) fn needs_probe(&self, facts: &HostFacts, now: Instant) -> bool {

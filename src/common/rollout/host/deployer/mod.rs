@@ -411,8 +411,9 @@ impl Deployer {
         let owes_command = self.repair.owes_command || self.find_owed_restart().is_some();
         let is_guarded_first_run =
             self.settings.guards_first_run && self.machine.has_never_passed();
-        let may_remove = is_guarded_first_run && !self.first_run.is_removal_futile
-            || self.first_run.is_service_live();
+        let keeps_first_files = self.first_run.keeps_files();
+        let may_remove =
+            is_guarded_first_run && !keeps_first_files || self.first_run.is_service_live();
 
         // Report no newer index as applied while its expiring keys are not in force.
         let mut view = view.clone();
@@ -424,6 +425,7 @@ impl Deployer {
             is_current: files.is_current && !owes_command,
             is_new: files.is_new && self.first_run.skips_turn(&view, &self.settings),
             can_roll_back: files.can_roll_back || files.can_remove && may_remove,
+            keeps_first_files,
             view,
         });
     }

@@ -350,9 +350,11 @@ impl Deployer {
                 self.order.has_failed_rollback = self.machine.is_interrupted() && result.is_err();
 
                 // A command such as `nginx -s reload` fails until its service runs, which needs the files.
-                // So the next attempt keeps them, unless the hook starts the service itself.
-                let is_removal_futile =
-                    result.is_err() && !self.settings.names_units && self.removes_files();
+                // So the next attempt keeps them, unless the hook restarts the service itself.
+                let is_removal_futile = result.is_err()
+                    && self.settings.guards_first_run
+                    && !self.settings.watches_restarts
+                    && self.removes_files();
                 self.machine
                     .rolled_back(result.map_err(|fault| fault.reason), now);
                 if is_removal_futile {

@@ -59,6 +59,8 @@ pub(crate) struct Target {
     pub(crate) is_new: bool,
     /// Whether rollback is enabled, and the hook has known-good files to restore.
     pub(crate) can_roll_back: bool,
+    /// Whether a retry of the first run keeps its files, although the failed attempt has removed them.
+    pub(crate) keeps_first_files: bool,
 }
 
 /// An attempt to apply one version of the keys.
@@ -374,6 +376,7 @@ impl Machine {
             is_current: true,
             is_new: false,
             can_roll_back: false,
+            keeps_first_files: false,
         });
     }
 
@@ -613,6 +616,7 @@ impl Machine {
         // first run can normally roll back only if the service is running, and the failed attempt
         // might have stopped the service.
         let was_live = self.may_retry_first_apply()
+            && !target.keeps_first_files
             && self
                 .progress
                 .unfinished()

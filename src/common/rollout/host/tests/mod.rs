@@ -16,6 +16,7 @@ fn target(state: &str) -> Target {
         is_current: false,
         is_new: false,
         can_roll_back: true,
+        keeps_first_files: false,
     }
 }
 

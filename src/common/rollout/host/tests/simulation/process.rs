@@ -105,6 +105,7 @@ impl World {
                 is_current: host.files == Some(value),
                 is_new: host.files.is_none(),
                 can_roll_back: host.rolls_back && host.good.is_some(),
+                keeps_first_files: false,
             });
         }
         let (value, duration) = (self.history[host.position].1, 100 + self.random.below(900));

@@ -136,6 +136,15 @@ def test_a_wipe_after_a_restore_leaves_no_key(fresh, programs, folder, is_flat):
     assert read_after_start(cluster, member) is None
 
 
+def test_a_wipe_leaves_the_operators_files_alone(any_member):
+    cluster, member = any_member
+    member.stop()
+    (member.directory / "night.tgz").write_text("kept")
+    shutil.rmtree(member.directory / "member")
+    assert read_after_start(cluster, member) is None
+    assert (member.directory / "night.tgz").read_text() == "kept"
+
+
 def test_a_restore_needs_only_member_to_be_deleted(any_member, programs, folder):
     cluster, member = any_member
     save_and_restore(programs, member, folder)
@@ -239,6 +248,33 @@ def test_a_log_on_another_disk_keeps_the_files_in_place(fresh, folder):
     (member.directory / "wal").symlink_to((member.directory / "wal").rename(folder / "disk"))
     assert read_after_start(cluster, member) == "new"
     assert (member.directory / "member").is_file() and "a copy of that folder has none" in cluster.read_our_log(member)
+
+
+def test_a_log_on_another_disk_keeps_a_restore_by_0_9_0_in_place(fresh):
+    cluster, member = fresh
+    member.stop()
+    own = member.directory / "oxetcd"
+    own.unlink()
+    (member.directory / "member/oxetcd").rename(own)
+    shutil.rmtree(member.directory / "member")
+    (own / "wal").rename(member.directory / "disk")
+    (own / "wal").symlink_to("../disk")
+    for _ in range(2):
+        assert read_after_start(cluster, member) == "new"
+    assert "a copy of that folder has none" in cluster.read_our_log(member)
+
+
+def test_the_keys_are_in_member_on_overlayfs(fresh, folder):
+    cluster, member = fresh
+    member.stop()
+    shutil.rmtree(member.directory)
+    member.directory.mkdir()
+    # The layers are on two file systems, so files and folders report different devices.
+    mount = """mkdir "$0"; mount -t tmpfs layer "$0"; mkdir "$0/upper" "$0/work"
+        mount -t overlay -o "lowerdir=$1,upperdir=$0/upper,workdir=$0/work,xino=off" data "$1"; shift; exec "$@" """
+    cluster.start_ours(member, wrapper=["unshare", "--mount", "sh", "-ec", mount, folder / "layer", member.directory])
+    wait_for(lambda: member.gateway.try_call("kv/range", {"key": encode("k")}), "it serves")
+    assert os.path.isdir(f"/proc/{member.process.pid}/root{member.directory}/member/oxetcd/wal")
 
 
 def test_root_takes_over_its_own_files_in_a_directory_of_another_user(start_etcd):

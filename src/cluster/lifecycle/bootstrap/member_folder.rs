@@ -36,14 +36,16 @@ pub fn arrange_directory(config: &mut MemberConfig) -> Result<(), Failure> {
     let (inner, outer) = (root.join(INNER_FOLDER), root.join(OWN_FOLDER));
 
     if config.data_dir == root {
+        let is_wiped = is_link_to(&outer, INNER_FOLDER) && !root.join("lock").exists();
         remove_unfinished(&root)?;
         if !config.is_etcd3 || config.proxy.is_some() || is_of_earlier_release(&root) {
             return Ok(());
         }
 
-        let locked = open_directory(&root)?;
+        // The operator's files beside a deleted `member` are no sign of a wrong directory.
+        let locked = (!is_wiped).then(|| open_directory(&root)).transpose()?;
         if let Err(error) = nest(&root) {
-            warn!(path = %root.display(), %error, "the keys stay outside the folder 'member', so a copy of that folder has none");
+            warn_of_outside(&root, &error);
         }
         drop(locked);
         if !inner.is_dir() {
@@ -57,8 +59,12 @@ pub fn arrange_directory(config: &mut MemberConfig) -> Result<(), Failure> {
     let was_switched = config.etcd_files.is_some() || outer.join(TAKEOVER_FILE).exists();
     if config.data_dir == outer && !was_switched {
         let _lock = DataDir::lock(&outer)?;
-        move_into_member(&root).map_err(cannot_move(&outer))?;
-        config.data_dir.clone_from(&inner);
+        if let Err(error) = move_into_member(&root) {
+            warn_of_outside(&root, &error);
+        }
+        if !outer.exists() {
+            config.data_dir.clone_from(&inner);
+        }
     }
 
     if config.data_dir == inner {
@@ -76,6 +82,10 @@ pub fn arrange_directory(config: &mut MemberConfig) -> Result<(), Failure> {
         retire_etcd_files(config);
     }
     Ok(())
+}
+
+fn warn_of_outside(root: &Path, error: &io::Error) {
+    warn!(path = %root.display(), %error, "the keys stay outside the folder 'member', so a copy of that folder has none");
 }
 
 /// Fails if `member` is a copy from a time when the keys were outside.
@@ -140,7 +150,10 @@ fn rename_replaced(root: &Path, earlier: &Path, live: &Path) -> io::Result<()> {
 
     // Each start changes the file `member.copy`, which a standby lacks.
     let read = |folder: &Path| fs::read(folder.join("member.copy")).ok();
-    let find_inode = |folder: &Path| Some(fs::metadata(folder.join("lock")).ok()?.ino());
+    let find_inode = |folder: &Path| {
+        let lock = fs::metadata(folder.join("lock")).ok()?;
+        Some((lock.dev(), lock.ino()))
+    };
     let is_copy = read(earlier).is_some_and(|identity| Some(identity) == read(live))
         || find_inode(earlier).is_some_and(|inode| Some(inode) == find_inode(live));
     rename(earlier, &aside)?;
@@ -154,13 +167,7 @@ fn rename_replaced(root: &Path, earlier: &Path, live: &Path) -> io::Result<()> {
 /// Gives the files that lie directly in `root` a second name in a new `member`, which one rename then puts in force.
 fn nest(root: &Path) -> io::Result<()> {
     let names = DataDir::list_own(root)?;
-    let device = fs::metadata(root)?.dev();
-    for name in &names {
-        let metadata = fs::symlink_metadata(root.join(name))?;
-        if metadata.is_symlink() || metadata.dev() != device {
-            return Err(io::Error::other(format!("{name} is a link or a mount")));
-        }
-    }
+    check_movable(root, &names)?;
 
     let next = root.join(NEXT_FOLDER);
     let own = next.join(OWN_FOLDER);
@@ -177,6 +184,19 @@ fn nest(root: &Path) -> io::Result<()> {
         info!(path = %root.join(INNER_FOLDER).display(), "data moved into the folder 'member'");
     }
     rename(&next, &member)
+}
+
+/// Fails if an entry of `folder` is a link or a mount, which a move would break.
+fn check_movable(folder: &Path, names: &[impl AsRef<str>]) -> io::Result<()> {
+    let device = fs::metadata(folder)?.dev();
+    for name in names.iter().map(AsRef::as_ref) {
+        let metadata = fs::symlink_metadata(folder.join(name))?;
+        // On overlayfs, each file reports the device of its layer.
+        if metadata.is_symlink() || metadata.is_dir() && metadata.dev() != device {
+            return Err(io::Error::other(format!("{name} is a link or a mount")));
+        }
+    }
+    Ok(())
 }
 
 /// Removes what an interrupted [`nest`] or a deleted `member` has left in `root`.
@@ -239,12 +259,15 @@ fn set_flat_files_aside(root: &Path, live: &Path) -> Result<(), Failure> {
 
 /// Moves the folder `oxetcd` of an earlier release's restore into `member`.
 fn move_into_member(root: &Path) -> io::Result<()> {
-    let inner = root.join(INNER_FOLDER);
+    let (inner, outer) = (root.join(INNER_FOLDER), root.join(OWN_FOLDER));
+    check_movable(root, &[OWN_FOLDER])?;
+    check_movable(&outer, &DataDir::list_own(&outer)?)?;
+
     create_folder(&root.join(ETCD_FOLDER))?;
     if inner.is_symlink() {
         fs::remove_file(&inner)?;
     }
-    rename(&root.join(OWN_FOLDER), &inner)
+    rename(&outer, &inner)
 }
 
 fn move_etcd_files(member: &Path) -> io::Result<()> {

@@ -38,7 +38,7 @@ impl Client {
             .iter()
             .enumerate()
             .find(|(_, member)| member.is_socket());
-        if has_choice
+        if !members.iter().all(Address::is_socket)
             && let Some((index, socket)) = socket
             && self.exchange(socket, &call, Some(limit)).await.is_ok()
         {

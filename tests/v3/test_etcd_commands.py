@@ -23,6 +23,7 @@ CHANGES = TIMES + r"|(?<=evision\":)\d+|(?<=evision\" : )\d+|(?<=Revision: )\d+|
 FORMS_OF_35 = [
     (r',"(storageVersion|dbSizeQuota|downgradeInfo|hash_revision)":("[^"]*"|-?\d+|\{\})', ""),
     (r"(?m)\. took \S+$|^Server version .*\n", ""),
+    (r"(?m)^(\S+:\d+, \d+), \d+$", r"\1"),
     (r"added as learner to", "added to"),
     (r'(?m)^("MemberID" : \d+\n)(?="RaftTerm")', r'\1"Revision" : 0\n'),
     (r"[┌┬┐├┼┤└┴┘]", "+"), ("─", "-"), ("│", "|"),
@@ -40,8 +41,8 @@ get c/ --prefix=false
 --prefix get c/
 --prefix=true get
 --bogus=1 get c/a
---cluster=true endpoint hashkv --rev 2 -w json
-endpoint --rev 2 hashkv -w json
+--cluster=true endpoint hashkv --rev 2
+endpoint --rev 2 hashkv
 get c/a --discovery-srv ''
 get c/a --command-timeout=48h --dial-timeout=100000h
 get c/a --rev 9999
@@ -469,7 +470,7 @@ def test_certificates_and_users(server, start_cluster, programs, upstream35, pro
         "get /p/a", "put /p/b 2", "lock /p/l echo in", "endpoint health", "member list", "user get member",
         "get /p/a --user root:",
         f"get /other {root}", f"user list --user root --password {ROOT[1]}", f"auth status {root}",
-        f"--user root role get p <<< {ROOT[1]}\\n", f"endpoint hashkv --cluster {root} --rev 2 -w json", f"defrag {root}",
+        f"--user root role get p <<< {ROOT[1]}\\n", f"endpoint hashkv --cluster {root} --rev 2", f"defrag {root}",
     ]
     assert not any(pair.compare(allowed))
     pair.compare(["watch /p/a --rev 2 -- false"])

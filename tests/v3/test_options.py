@@ -188,7 +188,7 @@ def test_a_cluster_forms_from_flags_variables_and_yaml(new_host, etcdctl, progra
         (host.name, host.peer_url, host.url) for host in hosts}
     assert listening_ports(by_flags.process) == {by_flags.port, by_flags.peer_port, by_flags.spare_port}
     assert [status(by_flags.spare_port, path) for path in ("/metrics", "/health", "/version")] == [200, 200, 404]
-    assert json.loads(request(by_flags.port, "/version")[1])["etcdcluster"] == "3.5.0"
+    assert json.loads(request(by_flags.port, "/version")[1])["etcdcluster"] == "3.7.0"
     for path in ("/v2/keys/", "/x/../v2/%6beys/", "/v2/members", "/v2/stats/self"):
         assert [status(host.port, path) for host in hosts] == [404, 200, 404], path
     assert [status(host.port, "/v3/maintenance/status", method="POST") for host in hosts] == [200, 200, 404]
@@ -208,7 +208,7 @@ def test_a_cluster_forms_from_flags_variables_and_yaml(new_host, etcdctl, progra
         return subprocess.run([programs / "etcdctl", "-C", endpoint, *arguments], capture_output=True, text=True, check=False, **options)
 
     assert ours(f"unix://{unix_socket}", "set", "/k", "v").stdout == "v\n"
-    assert "enable-v2" in ours(by_flags.url, "get", "/k").stderr
+    assert "enable-v2" in ours(by_flags.url, "ls", "/").stderr
     assert "v2 API is off" in ours(by_flags.url, "export", "--prefix", "k").stderr
     for endpoint in (f"unix://{unix_socket}", by_flags.url):
         wait_for(lambda endpoint=endpoint: ours(endpoint, "cluster-health").stdout.count("healthy") == 4, "all are healthy")

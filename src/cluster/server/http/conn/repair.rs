@@ -16,6 +16,9 @@ use bytes::{Bytes, BytesMut};
 use hyper::header::HeaderName;
 use hyper::http::uri::{Authority, PathAndQuery};
 use hyper::{Request, Uri};
+use tracing::info;
+
+use oxetcd_base::util::escape::quote_go;
 
 use super::hpack::{Cursor, FIELD_OVERHEAD, FIRST_DYNAMIC, TABLE_BYTES, write_string};
 use crate::http::http1::head::{self, HEADER_BYTES_MAX, LongQuery};
@@ -28,6 +31,12 @@ const URI_BYTES_MAX: usize = u16::MAX as usize - 1;
 static CARRIER: LazyLock<HeaderName> = LazyLock::new(|| {
     let name = format!("target-{:x}", RandomState::new().hash_one(()));
     HeaderName::try_from(name).expect("a token")
+});
+
+/// Whether to log the `:authority` that a client or a proxy sends, as etcd does with `GODEBUG=http2debug=2`.
+static LOGS_AUTHORITY: LazyLock<bool> = LazyLock::new(|| {
+    let settings = std::env::var("GODEBUG").unwrap_or_default();
+    settings.split(',').any(|setting| setting == "http2debug=2")
 });
 
 /// The fields that are repaired.
@@ -100,6 +109,11 @@ impl Table {
             self.inserted += usize::from(is_inserted);
             let Some(name) = name else { continue };
             let value = value.decode()?;
+            if matches!(name, Name::Authority) && *LOGS_AUTHORITY {
+                let authority = quote_go(&value);
+                info!("http2: decoded hpack field header field \":authority\" = {authority}");
+            }
+
             let (is_valid, filler) = match name {
                 Name::Authority => (Authority::try_from(&*value).is_ok(), b'-'),
                 Name::Path => (head::is_plain_target(&value), b'/'),

@@ -125,7 +125,7 @@ fn the_data_of_etcd_alone_gives_its_defaults() {
     let wanted =
         "n http://localhost:2379 (127.0.0.1:2379) http://localhost:2380 (127.0.0.1:2380) []";
     assert_eq!((addresses(&config).as_str(), &config.v3), (wanted, &None));
-    assert!(config.is_etcd3 && config.data_dir.ends_with("d/oxetcd"));
+    assert!(config.is_etcd3 && config.data_dir.ends_with("d/member/oxetcd"));
     assert_eq!(config.etcd_files.expect("found").wal_dir, Path::new("/wal"));
 
     // etcd reads these only at its first start.

@@ -13,7 +13,15 @@ import pytest
 from fixture.gateway import NoAnswer, decode, encode, get_revision
 from fixture.members import Member
 from fixture.processes import TIMEOUT, run, wait_for
-from fixture.switch import EVERYTHING, Writers, hash_files, put_back_etcd_files, read_state, remove_ours, wait_until_serving
+from fixture.switch import (
+    EVERYTHING,
+    Writers,
+    hash_files,
+    put_back_etcd_files,
+    read_state,
+    remove_ours,
+    wait_until_serving,
+)
 
 DATA_ERROR, CONFIGURATION_ERROR = 65, 78
 both_versions = pytest.mark.parametrize("version", ["3.4", "3.5"])

@@ -41,8 +41,8 @@ pub fn snapshot(bytes: &[u8]) {
         file[meta + 56..][..8].copy_from_slice(&sum.to_le_bytes());
     }
     let has_keys = etcd3::has_keys(Cursor::new(&file));
-    if let Ok(Totals { entries, bytes, .. }) = etcd3::read_totals(Cursor::new(&file)) {
-        assert!(entries <= bytes && bytes <= file.len() as u64);
+    if let Ok(Totals { keys, bytes, .. }) = etcd3::read_totals(Cursor::new(&file)) {
+        assert!(keys <= bytes && bytes <= file.len() as u64);
     }
     let sum = digest(&SHA256, &file);
     file.extend_from_slice(sum.as_ref());

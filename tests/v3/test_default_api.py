@@ -29,6 +29,7 @@ def start(start_etcd, programs):
 def test_a_script_of_a_role_has_etcds_effect(start, is_ours):
     member, shell = start(is_ours)
     assert shell("etcdctl put /a 1; etcdctl get /a; etcdctl get / --prefix --keys-only").stdout == "OK\n/a\n1\n/a\n\n"
+    assert shell("etcdctl lock job echo locked").stdout == "locked\n"
     assert json.loads(shell("etcdctl member list -w json").stdout)["members"][0]["name"] == member.name
 
     done = shell("etcdctl user add root --new-user-password=s3cret 2>/dev/null || true; etcdctl auth enable")

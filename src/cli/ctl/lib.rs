@@ -237,7 +237,12 @@ fn execute(mode: Mode, arguments: &[OsString]) -> Result<(), Exit> {
         return Err(exit);
     }
 
-    let for_etcd = Parser::new(Mode::Etcd).try_parse(arguments);
+    // Keep reading our variables, because one of them may be all that asks for TLS.
+    let parser = Parser {
+        mode,
+        commands: Mode::Etcd,
+    };
+    let for_etcd = parser.try_parse(arguments);
     match for_etcd.filter(|parsed| parsed.is_etcd && parsed.refusal.is_none()) {
         Some(parsed) => fallback::run_if_only_v3(&parsed.matches, attempt, exit),
         None => Err(exit),

@@ -32,7 +32,8 @@ pub(crate) fn run_if_only_v3(
     exit: Exit,
 ) -> Result<(), Exit> {
     let can_repeat = match matches.subcommand_name() {
-        Some("get" | "watch") => !exit.is_of_v2_api(),
+        // These can have done nothing without v2 keys.
+        Some("get" | "watch" | "lock") => !exit.is_of_v2_api(),
         // It has read its input.
         Some("txn") => false,
         Some(_) | None => exit.is_unreachable(),
@@ -42,7 +43,7 @@ pub(crate) fn run_if_only_v3(
     }
 
     // The default endpoints of the two meanings differ, so another server could answer for one that is down.
-    let global = etcd::read_options(Mode::Etcd, matches).ok();
+    let global = etcd::read_options(Mode::Own, matches).ok();
     let global = global.filter(|global| attempt == Attempt::Refused || global.has_given_peers);
     let Some(global) = global.filter(serves_only_v3) else {
         return Err(exit);

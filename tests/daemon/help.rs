@@ -130,7 +130,7 @@ fn the_summaries_also_fit_with_the_longer_name_and_the_commands_of_etcd_3() {
 
 #[test]
 fn each_other_program_has_a_summary() {
-    assert_eq!(Program::new(env!("CARGO_BIN_EXE_etcdutl")).walk(&[]), 6);
+    assert_eq!(Program::new(env!("CARGO_BIN_EXE_etcdutl")).walk(&[]), 7);
     assert_eq!(
         Program::new(env!("CARGO_BIN_EXE_etcd-cloudinit")).walk(&[]),
         1

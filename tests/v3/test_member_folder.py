@@ -145,11 +145,13 @@ def test_a_wipe_leaves_the_operators_files_alone(any_member):
     assert (member.directory / "night.tgz").read_text() == "kept"
 
 
-def test_a_restore_needs_only_member_to_be_deleted(any_member, programs, folder):
+@pytest.mark.parametrize("program", ["etcdutl", "etcdctl"])
+def test_a_restore_needs_only_member_to_be_deleted(any_member, programs, folder, program):
     cluster, member = any_member
     save_and_restore(programs, member, folder)
     shutil.rmtree(member.directory / "member")
-    run(programs / "etcdutl", "snapshot", "restore", folder / "backup", "--data-dir", member.directory)
+    name = ["--name", member.name] if program == "etcdctl" else []
+    run(programs / program, "snapshot", "restore", folder / "backup", "--data-dir", member.directory, *name)
     assert read_after_start(cluster, member) == "new"
 
 

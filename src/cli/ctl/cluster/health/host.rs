@@ -11,6 +11,7 @@ use oxetcd_fleet::report::rate_notice;
 use oxetcd_fleet::rollout::advice::format_command;
 use oxetcd_lifecycle::diagnosis::finding::{Finding, Level, finding};
 use oxetcd_system::config::layout::{INNER_FOLDER, LINK_TO_OUTER, is_link_to};
+use oxetcd_system::host::systemd;
 
 use super::rollouts::{HaltDetails, RolloutSurvey};
 use crate::hook::status::{list_idle_files, quote_output, read_existing};
@@ -107,11 +108,11 @@ type Checked = Option<(Level, String, String)>;
 
 /// Warns if the keys are outside the folder `member`, where only the operator may end that.
 fn check_member_folder() -> Checked {
-    let own = find_member_directory()?;
-    let root = own.parent()?;
-    if !is_link_to(&root.join(INNER_FOLDER), LINK_TO_OUTER) {
-        return None;
-    }
+    // Only the package's unit records its directory.
+    let recorded = find_member_directory().and_then(|own| Some(own.parent()?.to_owned()));
+    let configured = systemd::read_service_config(&[]).map(|config| config.data_root);
+    let mut roots = recorded.into_iter().chain(configured);
+    let root = roots.find(|root| is_link_to(&root.join(INNER_FOLDER), LINK_TO_OUTER))?;
 
     let root = root.display();
     let text = format!(

@@ -14,7 +14,7 @@ use oxetcd_lifecycle::backup::Backup;
 use oxetcd_lifecycle::bootstrap::{RestoreInputs, stage_restore};
 use oxetcd_lifecycle::upstream::etcd3;
 use oxetcd_system::config::is_same_place;
-use oxetcd_system::config::layout::{ETCD_FOLDER, INNER_FOLDER, OWN_FOLDER, is_link_to};
+use oxetcd_system::config::layout::OWN_FOLDER;
 use oxetcd_system::config::values::initial_cluster::split_members;
 use oxetcd_system::config::values::urls::parse_peer_url;
 use oxetcd_system::host::{LOST_AND_FOUND, stderr, systemd};
@@ -50,9 +50,7 @@ pub(super) fn restore(file: &Path, matches: &ArgMatches) -> Result<(), Exit> {
     let data_dir = given.unwrap_or_else(|| format!("{name}.etcd").into());
     // Use etcd's layout, because its runbooks expect a folder `member`, and one of our files has that name.
     let own = data_dir.join(OWN_FOLDER);
-    if is_link_to(&own, INNER_FOLDER) && !data_dir.join(ETCD_FOLDER).exists() {
-        fs::remove_file(&own).map_err(snapshot::cannot_write(&data_dir))?;
-    }
+    snapshot::remove_stale_link(&data_dir)?;
     let mut entries = fs::read_dir(&data_dir).into_iter().flatten().flatten();
     if entries.any(|entry| entry.file_name() != LOST_AND_FOUND) {
         let shown = data_dir.display();

@@ -247,6 +247,7 @@ const SERDE_EDGES: &[&str] = &[
     "src/cluster/server/http",
     "src/common/base/proto",
     "src/cluster/server/grpc/codec.rs",
+    "src/cluster/server/jwt.rs",
     "src/cluster/lifecycle/membership",
     "src/common/fleet/report",
     "src/common/client",

@@ -12,6 +12,7 @@ mod console;
 pub mod discovery;
 mod grpc;
 pub mod http;
+mod jwt;
 mod memory;
 pub mod server;
 mod service;

@@ -1,9 +1,9 @@
 //! Keeps the files of a member with etcd 3's options in the folder `member`, which the scripts of etcd's operators copy,
 //! move and delete. A start repeats whatever step a crash has cut short.
 
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, symlink};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use tracing::{info, warn};
@@ -17,6 +17,9 @@ use oxetcd_system::config::{Defaults, MemberConfig, is_of_earlier_release};
 use oxetcd_system::host::Failure;
 use oxetcd_system::host::atomic_file::sync_directory_of;
 
+use super::folders::{
+    cannot_move, create_folder, create_link, guard, rename, rename_replaced, set_aside,
+};
 use super::open_directory;
 use super::staged_restore::install_restore;
 
@@ -131,37 +134,6 @@ pub fn retire_etcd_files(config: &MemberConfig) {
     if let Err(error) = retire() {
         warn!(path = %root.display(), %error, "cannot keep etcd from starting on outdated files, retrying at the next start");
     }
-}
-
-/// Makes etcd fail on this directory, as well as the scripts that read its `member/snap/db`.
-pub(super) fn guard(root: &Path) -> io::Result<()> {
-    create_link(GUARD, &root.join(ETCD_FOLDER).join("snap"))
-}
-
-/// Renames `earlier`, a folder of ours that `live` replaces. Deletes it instead if it is only a copy of `live`.
-pub(super) fn set_aside(root: &Path, earlier: &Path, live: &Path) -> Result<(), Failure> {
-    let _lock = DataDir::lock(earlier)?;
-    rename_replaced(root, earlier, live).map_err(cannot_move(earlier))
-}
-
-fn rename_replaced(root: &Path, earlier: &Path, live: &Path) -> io::Result<()> {
-    let now = jiff::Timestamp::now().as_nanosecond();
-    let aside = root.join(format!("{REPLACED_PREFIX}{now}"));
-
-    // Each start changes the file `member.copy`, which a standby lacks.
-    let read = |folder: &Path| fs::read(folder.join("member.copy")).ok();
-    let find_inode = |folder: &Path| {
-        let lock = fs::metadata(folder.join("lock")).ok()?;
-        Some((lock.dev(), lock.ino()))
-    };
-    let is_copy = read(earlier).is_some_and(|identity| Some(identity) == read(live))
-        || find_inode(earlier).is_some_and(|inode| Some(inode) == find_inode(live));
-    rename(earlier, &aside)?;
-
-    if !is_copy || fs::remove_dir_all(&aside).is_err() {
-        warn!(kept_in = %aside.display(), "the folder 'member' replaces the earlier data of this member");
-    }
-    Ok(())
 }
 
 /// Gives the files that lie directly in `root` a second name in a new `member`, which one rename then puts in force.
@@ -288,26 +260,4 @@ fn move_etcd_files(member: &Path) -> io::Result<()> {
     rename(&member.join("snap"), &retired.join("snap"))?;
     info!(path = %retired.display(), "etcd's files moved; they are needed only for the way back");
     Ok(())
-}
-
-pub(super) fn create_folder(path: &Path) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(path)
-}
-
-fn create_link(target: &str, path: &Path) -> io::Result<()> {
-    if path.symlink_metadata().is_ok() {
-        return Ok(());
-    }
-    symlink(target, path)?;
-    sync_directory_of(path)
-}
-
-pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
-    fs::rename(from, to)?;
-    sync_directory_of(to)?;
-    sync_directory_of(from)
-}
-
-fn cannot_move(path: &Path) -> impl Fn(io::Error) -> Failure {
-    move |error| format!("cannot move {}: {error}", path.display()).into()
 }

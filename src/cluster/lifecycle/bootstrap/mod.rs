@@ -9,7 +9,7 @@
 //! - `peer_url`: the peer URL of a member that restarts with etcd 3's options.
 //! - `takeover`: the first start on the data of etcd 3.
 //! - `joint_restore`: the first start after a restore on each host.
-//! - `member_folder`: the layout of a data directory with etcd 3's options.
+//! - `member_folder`: the layout of a data directory with etcd 3's options; `folders` has its single steps.
 //! - `staged_restore`: a restore that arrives as the folder `member`.
 //! - `name`: the name of a member with data.
 //! - `defragment`: a new snapshot in the directory of a stopped member.
@@ -23,6 +23,7 @@
 //!   service.
 
 mod defragment;
+mod folders;
 mod force_new_cluster;
 mod forced;
 mod found;

@@ -10,7 +10,7 @@ use oxetcd_system::config::layout::{ETCD_FOLDER, INNER_FOLDER, OWN_FOLDER, STAGE
 use oxetcd_system::config::{Defaults, MemberConfig};
 use oxetcd_system::host::Failure;
 
-use super::member_folder::{create_folder, guard, rename, set_aside};
+use super::folders::{create_folder, guard, rename, set_aside};
 
 /// Moves the restored folder `oxetcd` of `data_dir` into its folder `member`.
 pub fn stage_restore(data_dir: &Path) -> io::Result<()> {

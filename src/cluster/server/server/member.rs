@@ -45,8 +45,8 @@ use super::port_setup::connection_policy;
 use super::reporting::keep_statuses;
 use super::stale_peers::{Host, Peer, StalePeers};
 use crate::http::{ApiState, Endpoint, MemberDescription, PeerPages, Port, ServerMetrics};
+use crate::jwt::JwtKey;
 use crate::service::Service;
-use crate::service::v3::JwtKey;
 
 /// The polling interval while waiting for a log entry to be applied.
 const APPLIED_INTERVAL: Duration = Duration::from_millis(2);

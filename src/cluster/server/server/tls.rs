@@ -18,7 +18,7 @@ use oxetcd_system::net::tls::{Acceptor, Connector, Error, Prepared, Trust};
 use oxetcd_system::net::{ProxyRule, roles};
 
 use super::managed::{ManagedTls, read_token};
-use crate::service::v3::JwtKey;
+use crate::jwt::JwtKey;
 
 /// A server's certificates and secrets, loaded at startup before any data is modified. Clones share their state.
 #[derive(Clone)]

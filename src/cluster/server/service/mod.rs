@@ -44,7 +44,7 @@ pub(crate) struct Service {
     pub(crate) started: Instant,
     watches: AtomicU64,
     tokens: v3::Tokens,
-    jwt_key: Option<v3::JwtKey>,
+    jwt_key: Option<crate::jwt::JwtKey>,
     pub(crate) passwords: users::passwords::Passwords,
     /// A lock that lets only one waiting request at a time poll for drain changes.
     drain_poller: tokio::sync::Mutex<()>,
@@ -116,7 +116,7 @@ impl Service {
     pub(crate) fn with_tls(
         handle: Handle,
         limits: V3Limits,
-        jwt_key: Option<v3::JwtKey>,
+        jwt_key: Option<crate::jwt::JwtKey>,
         managed: Option<(Arc<MemberTls>, Administration)>,
     ) -> Arc<Self> {
         Arc::new(Self {

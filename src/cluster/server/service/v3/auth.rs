@@ -91,7 +91,7 @@ impl Service {
             match (own, &self.jwt_key) {
                 (Some(caller), _) => Ok(caller),
                 (None, _) if !rules.enabled => Ok(Principal::Anonymous),
-                (None, Some(key)) => key.verify(token, &rules, now()),
+                (None, Some(key)) => super::jwt::verify_jwt(key, token, &rules, now()),
                 (None, None) => Err(Error::InvalidToken.into()),
             }
         };

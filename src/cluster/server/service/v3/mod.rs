@@ -32,7 +32,7 @@ pub(crate) use auth::Restriction;
 pub(crate) use cluster::list_client_urls;
 pub(crate) use concurrency::Observer;
 pub(crate) use error::V3Error;
-pub(crate) use jwt::{JwtKey, to_auth_revision};
+pub(crate) use jwt::to_auth_revision;
 pub(crate) use lease::Renewed;
 pub(crate) use queue::First;
 pub(crate) use token::TokenUse;

@@ -129,7 +129,7 @@ case_package() {
   is "" host_run h1 journalctl -u etcd -p warning -o cat --quiet
   # A template is verified as the instance "i", or "test_instance" on Debian 13, and an announcer needs the service that it announces.
   printf '[Service]\nExecStart=/bin/true\n' | host_run h1 'tee /run/systemd/system/i.service >/run/systemd/system/test_instance.service'
-  is "" host_run h1 'systemd-analyze verify --man=no /usr/lib/systemd/system/etcd* 2>&1'
+  is "" host_run h1 'systemd-analyze verify --man=no /usr/lib/systemd/system/etcd*[!d] 2>&1'
   host_run h1 'systemd-analyze security etcd.service' | awk '/Overall exposure/ { exit !($(NF-2) < 2.0) }'
 
   # A reload reads the options.
@@ -810,7 +810,7 @@ case_rpm() {
   host_run h1 etcdctl set /message hello
   # A template is verified as the instance "i", or "test_instance" on Debian 13, and an announcer needs the service that it announces.
   printf '[Service]\nExecStart=/bin/true\n' | host_run h1 'tee /run/systemd/system/i.service >/run/systemd/system/test_instance.service'
-  is "" host_run h1 'systemd-analyze verify --man=no /usr/lib/systemd/system/etcd* 2>&1'
+  is "" host_run h1 'systemd-analyze verify --man=no /usr/lib/systemd/system/etcd*[!d] 2>&1'
   before=$(host_run h1 systemctl show -P MainPID etcd)
   host_run h1 'echo "# mine" >>/etc/etcd/etcd.conf && rpm -U --nodeps --replacepkgs /root/oxetcd.rpm'
   [ "$(host_run h1 systemctl show -P MainPID etcd)" != "$before" ] || fail "it was not restarted"

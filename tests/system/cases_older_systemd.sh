@@ -87,7 +87,7 @@ scenario_older_systemd_files() {
   # A template is verified as the instance "i", and etcd-announce@i needs the service that it announces.
   printf '[Service]\nExecStart=/bin/true\n' | host_run h2 'cat >/run/systemd/system/i.service'
   # The announcer makes up for StopPropagatedFrom=.
-  is "" host_run h2 'systemd-analyze verify --man=no /usr/lib/systemd/system/etcd* 2>&1 | grep -v StopPropagatedFrom; true'
+  is "" host_run h2 'systemd-analyze verify --man=no /usr/lib/systemd/system/etcd*[!d] 2>&1 | grep -v StopPropagatedFrom; true'
   is "" host_run h2 'systemd-sysusers oxetcd.conf 2>&1 && systemd-tmpfiles --create oxetcd.conf 2>&1'
   is "" host_run h2 'journalctl -o cat | grep -E "Unknown (key|lvalue)|NAMESPACE" | grep -v StopPropagatedFrom; true'
 

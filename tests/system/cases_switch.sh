@@ -298,9 +298,10 @@ case_upstream() {
 # A new host with a role's own unit, which runs as root in a directory of the user etcd.
 case_own_unit() {
   local endpoint=ETCDCTL_ENDPOINTS=http://127.0.0.1:2379
-  host_make h1
-  host_boot h1
-  succeeds 'systemctl stop etcd; rm /etc/credstore/etcd.peer-secret; install -d -o etcd -m 700 /data/etcd; test ! -e /etc/etcd/default-api
+  boot_new h1
+  install h1
+  succeeds 'systemctl stop etcd; rm -f /etc/credstore/etcd.peer-secret
+    install -d -o etcd -m 700 /data/etcd; test ! -e /etc/etcd/default-api
     printf "%s\n" [Service] Type=notify User=root "ExecStart=/usr/bin/etcd --name h1 --data-dir /data/etcd \\" \
       "--listen-client-urls http://127.0.0.1:2379 --advertise-client-urls http://127.0.0.1:2379" >/etc/systemd/system/etcd.service
     systemctl daemon-reload; systemctl start etcd; etcdctl put old value; etcdctl member list -w json'

@@ -16,7 +16,7 @@ use crate::{Exit, GlobalOptions};
 /// The time that an endpoint has to show which APIs it serves.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How far a command line has come with our commands.
+/// The stage at which our own command has failed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Attempt {
     /// Its arguments were not accepted.

@@ -17,7 +17,7 @@ pub(super) fn guard(root: &Path) -> io::Result<()> {
     create_link(GUARD, &root.join(ETCD_FOLDER).join("snap"))
 }
 
-/// Renames `earlier`, a folder of ours that `live` replaces. Deletes it instead if it is only a copy of `live`.
+/// Renames `earlier`, a folder of ours that `live` replaces. Deletes it instead if it has only hard links to the files of `live`.
 pub(super) fn set_aside(root: &Path, earlier: &Path, live: &Path) -> Result<(), Failure> {
     let _lock = DataDir::lock(earlier)?;
     rename_replaced(root, earlier, live).map_err(cannot_move(earlier))
@@ -27,14 +27,12 @@ pub(super) fn rename_replaced(root: &Path, earlier: &Path, live: &Path) -> io::R
     let now = jiff::Timestamp::now().as_nanosecond();
     let aside = root.join(format!("{REPLACED_PREFIX}{now}"));
 
-    // Each start changes the file `member.copy`, which a standby lacks.
-    let read = |folder: &Path| fs::read(folder.join("member.copy")).ok();
+    // Only hard links prove that nothing is lost, because a plain copy may lack the latest writes.
     let find_inode = |folder: &Path| {
         let lock = fs::metadata(folder.join("lock")).ok()?;
         Some((lock.dev(), lock.ino()))
     };
-    let is_copy = read(earlier).is_some_and(|identity| Some(identity) == read(live))
-        || find_inode(earlier).is_some_and(|inode| Some(inode) == find_inode(live));
+    let is_copy = find_inode(earlier).is_some_and(|inode| Some(inode) == find_inode(live));
     rename(earlier, &aside)?;
 
     if !is_copy || fs::remove_dir_all(&aside).is_err() {

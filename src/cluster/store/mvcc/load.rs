@@ -70,7 +70,9 @@ impl Store {
             .values()
             .map(|key| key.hash());
 
+        // Leave out etcd's revision of the users, because the hashes in recorded takeovers do not cover it.
         let mut rules = Rules::clone(self.access());
+        rules.passwords = rules.users.len() as u64;
         for user in rules.users.values_mut() {
             user.password.clear();
         }

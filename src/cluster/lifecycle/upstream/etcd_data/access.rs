@@ -126,10 +126,15 @@ pub(super) fn to_rules(access: &Access) -> Rules {
         };
         (name.clone(), user)
     });
+
+    // Continue at etcd's revision, which is one more than this count. So the JWTs that etcd accepted stay valid, and those
+    // that it has ended never become valid again.
+    let passwords = access.revision.saturating_sub(1);
+
     let roles = access.roles.keys();
     Rules {
         enabled: access.is_enabled,
-        passwords: access.users.len() as u64,
+        passwords: passwords.max(access.users.len() as u64),
         users: users.collect(),
         roles: (roles.map(|name| (name.clone(), Permissions::default()))).collect(),
     }

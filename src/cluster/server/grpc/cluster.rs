@@ -18,13 +18,15 @@ pub(super) async fn list_members(
     call: &Call,
     request: MemberListRequest,
 ) -> Result<MemberListResponse, Status> {
-    let header = call.respond(if request.linearizable {
-        call.admit_current(Restriction::User).await?
+    if request.linearizable {
+        call.admit_current(Restriction::User).await?;
     } else {
-        call.admit(Restriction::User).await?
-    });
-    let members = list(call);
-    Ok(MemberListResponse { header, members })
+        call.admit(Restriction::User).await?;
+    }
+    Ok(MemberListResponse {
+        header: make_header(call),
+        members: list(call),
+    })
 }
 
 pub(super) async fn add_member(
@@ -45,7 +47,7 @@ pub(super) async fn add_member(
         ..Member::default()
     };
     Ok(MemberAddResponse {
-        header: call.respond(call.service.header()),
+        header: make_header(call),
         member: Some(member),
         members: list(call),
     })
@@ -97,7 +99,16 @@ async fn change(
         count_promotion(changed.as_ref().err());
     }
     changed.map_err(|refusal| to_status(&refusal))?;
-    Ok((call.respond(call.service.header()), list(call)))
+    Ok((make_header(call), list(call)))
+}
+
+/// Returns the header of a response about members. As in etcd, it has no revision.
+fn make_header(call: &Call) -> Option<ResponseHeader> {
+    let header = call.respond(call.service.header())?;
+    Some(ResponseHeader {
+        revision: 0,
+        ..header
+    })
 }
 
 fn count_promotion(refusal: Option<&Refusal>) {

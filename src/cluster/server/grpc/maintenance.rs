@@ -30,7 +30,7 @@ pub(super) async fn status(call: &Call, _: StatusRequest) -> Result<StatusRespon
     let applied = call.service.applied();
     let leader = applied.raft_status.leader;
     let alarms = applied.store.alarms();
-    let alarms = alarms.map(|(id, alarm)| format!("memberID:{} alarm:{} ", id.get(), alarm.name()));
+    let alarms = alarms.map(|(id, alarm)| format!("memberID:{} alarm:{}", id.get(), alarm.name()));
     let no_leader = leader.is_none().then(|| "etcdserver: no leader".to_owned());
     let bytes = i64::try_from(applied.store.size().bytes).unwrap_or(i64::MAX);
     Ok(StatusResponse {

@@ -1,4 +1,6 @@
-//! The JSON gateway: a call as a plain `POST`, with the bodies and statuses of etcd 3.5.
+//! The JSON gateway: a call as a plain `POST`, with etcd's bodies and statuses.
+//!
+//! An error has the fields of both etcd 3.5 and 3.7, because a client may know only one of these forms.
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
@@ -179,7 +181,7 @@ fn to_error_line(status: &Status) -> Bytes {
     let http = statuses::for_code(status.code());
     let (number, reason) = (http.as_u16(), http.canonical_reason().unwrap_or_default());
     let error = format!(
-        r#"{{"grpc_code":{code},"http_code":{number},"message":{text},"http_status":"{reason}"}}"#
+        r#"{{"grpc_code":{code},"http_code":{number},"code":{code},"message":{text},"http_status":"{reason}"}}"#
     );
     format!("{{\"error\":{error}}}\n").into()
 }

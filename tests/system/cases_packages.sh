@@ -135,7 +135,7 @@ case_upgrade() {
   host_run h1 "etcdctl status | grep -wF $version"
   is 4 host_run h1 "for name in etcd etcdctl etcd-cloudinit etcd-discovery; do \$name --help; done | grep -cF '(oxetcd $version)'"
   is "etcdutl (oxetcd $version)" host_run h1 etcdutl --version
-  is "etcd version 0.4.6" host_run h1 etcd --version
+  is $'etcd version 0.4.6\netcd Version: 3.7.5' host_run h1 etcd --version
 
   says "$(guide h1 upgrade/versions)" "^h1 .* $version"
 

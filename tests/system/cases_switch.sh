@@ -331,7 +331,7 @@ case_rpm_switch() {
   put_back_etcd_files /var/lib/etcd/default
   succeeds "$(print_block docs/migrate/from-etcd.md "What the packages do" 2)"
   is value print_old_key
-  succeeds 'etcd --version | grep "Version: 3"; systemctl is-enabled etcd; rm -r /var/lib/etcd/default/oxetcd /var/lib/etcd/default/member/oxetcd /etc/etcd
+  succeeds 'etcd --version | grep "^Go Version"; systemctl is-enabled etcd; rm -r /var/lib/etcd/default/oxetcd /var/lib/etcd/default/member/oxetcd /etc/etcd
     mkdir fedora; cp /usr/bin/etcd /usr/bin/etcdctl fedora
     printf "%s\n" [Service] Type=notify User=etcd EnvironmentFile=-/etc/etcd/etcd.conf "ExecStart=/bin/bash -c /usr/bin/etcd" \
       [Install] WantedBy=multi-user.target >fedora/unit'

@@ -114,14 +114,14 @@ def test_commands_pass_over_a_learner(programs, single):
             assert run(*prefix, "get", "k", "--stream") == f"k\n{number}\n"
 
 
-def test_only_oxetcd_is_asked_for_fragments(programs, start_cluster, single):
+def test_only_oxetcd_is_asked_for_fragments(programs, start_cluster):
     def read_request(member):
         member.gateway.put("k", "v")
         words = ["--debug", "--endpoints", member.url, "v3", "watch", "k", "--rev=2", "--", "false"]
         [line] = (line for line in run(programs / "etcdctl", *words, status=1).splitlines() if "/v3/watch" in line)
         return json.loads(line.partition(" -d ")[2])["create_request"]
 
-    assert "fragment" not in read_request(single)
+    assert "fragment" not in read_request(start_cluster(is_upstream=True, size=1, election_ms=1000).members[0])
     assert read_request(start_cluster(size=1).members[0])["fragment"] is True
 
 

@@ -139,6 +139,7 @@ def test_ids_in_hexadecimal(member, ctl):
 
     listed = json.loads(ctl("member list -w json --hex"))
     assert (listed["header"]["cluster_id"], listed["header"]["member_id"]) == (cluster, own)
+    assert "revision" not in listed["header"]
     peer = f"http://{member.peer_address}"
     assert listed["members"] == [{"ID": own, "name": "m0", "peerURLs": [peer], "clientURLs": [member.url]}]
 
@@ -170,6 +171,7 @@ def test_an_alarm(member, ctl):
 
     # Depending on its build, etcd's program has one space or two.
     assert re.fullmatch(rf"memberID:{int(read_ids(member)[1], 16)}  ?alarm:NOSPACE\n", ctl("alarm list"))
+    assert ctl("endpoint status").endswith(" alarm:NOSPACE, , false\n")
 
 
 def test_a_stream_prints_what_a_range_does(member, ctl):

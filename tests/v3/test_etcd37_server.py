@@ -15,6 +15,7 @@ from fixture.gateway import Gateway, Refused, encode
 from fixture.members import ROOT, Member, UpstreamCluster
 from fixture.ports import free_ports
 from fixture.processes import run, wait_for
+from fixture.switch import SwitchingCluster
 
 PAGES = [
     "/version", "/livez", "/livez?verbose", "/livez?verbose&exclude=serializable_read", "/livez/serializable_read?verbose",
@@ -74,6 +75,21 @@ def test_requests_are_timed_as_in_etcd(programs, upstream37, processes):
         return {count for count in counts if count[:2] != ("true", "Range") and not count[1].startswith("Cluster")}
 
     assert count_requests(programs / "etcd") == count_requests(upstream37 / "etcd")
+
+
+def test_the_version_has_the_line_that_roles_look_for(programs):
+    assert run(programs / "etcd", "--version") == "etcd version 0.4.6\netcd Version: 3.7.5\n"
+
+
+@pytest.mark.parametrize("whose", ["programs", "upstream37"])
+def test_an_error_at_the_gateway_has_a_code_also_in_a_stream(request, whose, processes):
+    expected = {"code": 3, "message": "etcdserver: user name is empty"}
+    with UpstreamCluster(request.getfixturevalue(whose) / "etcd", processes, size=1, election_ms=1000) as cluster:
+        member = cluster.members[0]
+        add_users(member)
+        single, streamed = (json.loads(run("curl", "-s", f"{member.url}/v3/lease/{call}", "-d", '{"ID":7}')) for call in ("revoke", "keepalive"))
+    assert expected.items() <= single.items()
+    assert expected.items() <= streamed["error"].items()
 
 
 def test_the_gates_of_etcd_37_cause_no_warning(programs, folder):
@@ -173,6 +189,31 @@ def test_the_rules_for_a_jwt(request, whose, processes, folder):
         with Gateway(member.v3_port).open("auth/user/changepw", {"name": "ann", "password": "pw"}, headers={"Authorization": root}) as stream:
             stream.read()
         assert read_with(member, token) == 3
+
+
+def test_a_switch_neither_ends_a_jwt_nor_revives_one(programs, upstream35, processes, folder):
+    signer = Signer("RS256", folder)
+    options = [f"--auth-token=jwt,pub-key={signer.public},priv-key={signer.private},sign-method=RS256"]
+    with SwitchingCluster(upstream35 / "etcd", programs / "etcd", processes, size=1, options=options) as cluster:
+        member = cluster.members[0]
+        member.gateway.call("auth/role/add", {"name": "reader"})
+        member.gateway.call("auth/role/grant", {"name": "reader", "perm": {"key": encode("k")}})
+        member.gateway.call("auth/user/add", {"name": "ann", "password": "pw"})
+        member.gateway.call("auth/user/grant", {"user": "ann", "role": "reader"})
+        cluster.enable_access_control()
+        current = int(member.gateway.call("auth/status")["authRevision"])
+        tokens = [signer.issue({"username": "ann", "revision": revision}) for revision in range(1, current + 1)]
+
+        def list_accepted():
+            return [token for token in tokens if read_with(member, token) == 0]
+
+        assert list_accepted() == tokens[-1:]
+        member.stop()
+        cluster.switch(member)
+        assert list_accepted() == tokens[-1:]
+
+        member.gateway.call("auth/user/changepw", {"name": "ann", "password": "new"})
+        assert list_accepted() == []
 
 
 @pytest.mark.parametrize(("method", "key"), [

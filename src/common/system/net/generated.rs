@@ -7,7 +7,7 @@ use tokio_rustls::rustls::client::danger::{
     HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
 };
 use tokio_rustls::rustls::crypto::{
-    CryptoProvider, verify_tls12_signature, verify_tls13_signature,
+    CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
 };
 use tokio_rustls::rustls::pki_types::{
     CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName, UnixTime,
@@ -45,7 +45,7 @@ pub(super) fn client_config(
     provider: Arc<CryptoProvider>,
     versions: &[&'static SupportedProtocolVersion],
 ) -> Result<(ClientConfig, Arc<dyn ServerCertVerifier>), rustls::Error> {
-    let verifier = Arc::new(AnyCertificate(provider.clone()));
+    let verifier = Arc::new(AnyCertificate::WithKey(provider.clone()));
     let config = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(versions)?
         .dangerous()
@@ -54,9 +54,22 @@ pub(super) fn client_config(
     Ok((config, verifier))
 }
 
-/// A verifier that accepts any certificate whose key the server holds.
+/// A verifier that accepts any certificate.
 #[derive(Debug)]
-pub(super) struct AnyCertificate(pub(super) Arc<CryptoProvider>);
+pub(super) enum AnyCertificate {
+    /// The server must prove that it holds the certificate's key.
+    WithKey(Arc<CryptoProvider>),
+    /// Nothing is checked, as `--insecure-skip-tls-verify` asks. This also admits the P-521 keys of etcd's `--auto-tls`,
+    /// whose signatures the provider cannot check.
+    Unchecked(Arc<CryptoProvider>),
+}
+
+impl AnyCertificate {
+    pub(super) fn algorithms(&self) -> &WebPkiSupportedAlgorithms {
+        let (Self::WithKey(provider) | Self::Unchecked(provider)) = self;
+        &provider.signature_verification_algorithms
+    }
+}
 
 impl ServerCertVerifier for AnyCertificate {
     fn verify_server_cert(
@@ -76,12 +89,12 @@ impl ServerCertVerifier for AnyCertificate {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(
-            message,
-            certificate,
-            signed,
-            &self.0.signature_verification_algorithms,
-        )
+        match self {
+            Self::WithKey(_) => {
+                verify_tls12_signature(message, certificate, signed, self.algorithms())
+            }
+            Self::Unchecked(_) => Ok(HandshakeSignatureValid::assertion()),
+        }
     }
 
     fn verify_tls13_signature(
@@ -90,59 +103,19 @@ impl ServerCertVerifier for AnyCertificate {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(
-            message,
-            certificate,
-            signed,
-            &self.0.signature_verification_algorithms,
-        )
+        match self {
+            Self::WithKey(_) => {
+                verify_tls13_signature(message, certificate, signed, self.algorithms())
+            }
+            Self::Unchecked(_) => Ok(HandshakeSignatureValid::assertion()),
+        }
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
-    }
-}
-
-/// The verifier of `--insecure-skip-tls-verify`, which checks nothing.
-///
-/// A signature proves nothing if anyone may have made its key. So this verifier also accepts the P-521 keys of etcd's
-/// `--auto-tls`, whose signatures the provider cannot check.
-#[derive(Debug)]
-pub(super) struct AnyServer(pub(super) Arc<CryptoProvider>);
-
-impl ServerCertVerifier for AnyServer {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        let mut schemes = self.0.signature_verification_algorithms.supported_schemes();
-        schemes.push(SignatureScheme::ECDSA_NISTP521_SHA512);
+        let mut schemes = self.algorithms().supported_schemes();
+        if matches!(self, Self::Unchecked(_)) {
+            schemes.push(SignatureScheme::ECDSA_NISTP521_SHA512);
+        }
         schemes
     }
 }

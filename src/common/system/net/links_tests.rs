@@ -49,7 +49,7 @@ async fn an_expensive_key_exchange_is_refused() {
         .with_protocol_versions(VERSIONS)
         .expect("TLS 1.3")
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(generated::AnyCertificate(provider)))
+        .with_custom_certificate_verifier(Arc::new(generated::AnyCertificate::WithKey(provider)))
         .with_no_client_auth();
     client.alpn_protocols = vec![PROTOCOL.to_vec()];
     stranger.current.write().expect("no panic").client = Arc::new(client);

@@ -52,13 +52,13 @@ impl Members {
             names: roots.subjects(),
             roots,
             refusal,
-            signatures: AnyCertificate(provider()),
+            signatures: AnyCertificate::WithKey(provider()),
         })
     }
 
     /// Returns whether one of the CAs has issued a certificate to a member.
     pub(super) fn include(&self, certificate: &CertificateDer<'_>) -> bool {
-        let algorithms = self.signatures.0.signature_verification_algorithms.all;
+        let algorithms = self.signatures.algorithms().all;
         let is_signed = |parsed| {
             verify_server_cert_signed_by_trust_anchor(
                 &parsed,
@@ -96,7 +96,7 @@ impl ServerCertVerifier for Members {
 
 impl AnyKey {
     pub(super) fn new() -> Arc<Self> {
-        let signatures = AnyCertificate(provider());
+        let signatures = AnyCertificate::WithKey(provider());
         Arc::new(Self { signatures })
     }
 }

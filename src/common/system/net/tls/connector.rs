@@ -23,7 +23,7 @@ use super::files::{
 use super::{CLIENT_GROUPS, Error, Prepared, protocols, with_timeout};
 use crate::config::{TlsFiles, TlsPolicy};
 use crate::net::dated::Dated;
-use crate::net::generated::{self, AnyServer};
+use crate::net::generated::{self, AnyCertificate};
 use crate::net::pinned::Pinned;
 use crate::net::restricted::Restricted;
 use crate::net::tls_failures::TlsFailures;
@@ -312,7 +312,7 @@ impl Connector {
     #[doc(hidden)]
     pub fn skip_verification(&self) -> Result<(), Error> {
         self.adjust(|config| {
-            let verifier = Arc::new(AnyServer(config.crypto_provider().clone()));
+            let verifier = Arc::new(AnyCertificate::Unchecked(config.crypto_provider().clone()));
             config.dangerous().set_certificate_verifier(verifier);
         })?;
 

@@ -6,9 +6,10 @@ use clap::{ArgMatches, Command};
 use nix::sys::signal::Signal;
 
 use oxetcd_agent::drain::DrainWatch;
-use oxetcd_agent::lock::{CODE_SIGNALLED, Job, LockError, Signals, is_service};
+use oxetcd_agent::lock::{CODE_SIGNALLED, Job, LockError, Signals};
 use oxetcd_client::report::Publisher;
 use oxetcd_hookfile::announce_settings::SECONDS;
+use oxetcd_system::host::systemd::is_main_process;
 
 use super::drain::watch_drains;
 use crate::frame::{args, number, session};
@@ -106,7 +107,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         publisher.finish().await;
         let code = code?;
         let is_stopped = signals.is_terminating && code == CODE_SIGNALLED + Signal::SIGTERM as i32;
-        if code == 0 || is_stopped && is_service() {
+        if code == 0 || is_stopped && is_main_process() {
             return Ok(());
         }
         Err(Exit::plain(u8::try_from(code).unwrap_or(u8::MAX), ""))

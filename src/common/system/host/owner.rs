@@ -3,7 +3,9 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use nix::unistd::{Gid, Uid, User, geteuid, getppid, setgid, setgroups, setuid};
+use nix::unistd::{Gid, Uid, User, geteuid, setgid, setgroups, setuid};
+
+use super::systemd::is_main_process;
 
 /// If this process is root's and the directory belongs to another user, continue as that user, and return its name or
 /// number. Otherwise files of root would be in it, which its owner, such as `etcd.service`, cannot read.
@@ -32,9 +34,4 @@ pub fn switch_to_owner(directory: &Path) -> nix::Result<Option<String>> {
     Ok(Some(
         user.map_or_else(|| owner.to_string(), |user| user.name),
     ))
-}
-
-/// Returns whether systemd has started this very process. A command in a service's script inherits the variable too.
-fn is_main_process() -> bool {
-    std::env::var_os("INVOCATION_ID").is_some() && getppid().as_raw() == 1
 }

@@ -19,7 +19,6 @@ mod success;
 mod terminal;
 mod tie;
 
-use std::env;
 use std::ffi::OsString;
 use std::os::unix::process::ExitStatusExt;
 use std::pin::pin;
@@ -234,18 +233,9 @@ impl Job<'_> {
     }
 }
 
-/// Returns whether systemd started this process directly, rather than through a wrapper script.
-pub fn is_service() -> bool {
-    match env::var("SYSTEMD_EXEC_PID") {
-        Ok(pid) => pid == std::process::id().to_string(),
-        // Fall back to `NOTIFY_SOCKET`, because older versions of systemd do not set `SYSTEMD_EXEC_PID`.
-        Err(_) => env::var_os("NOTIFY_SOCKET").is_some(),
-    }
-}
-
 /// Sets the systemd unit's status text. Also reports readiness, so that waiting for the lock does not block the boot.
 pub fn report(status: &str) {
-    if is_service() {
+    if systemd::is_main_process() {
         systemd::ready(status);
     }
 }

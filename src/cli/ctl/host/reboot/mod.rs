@@ -11,7 +11,7 @@ use clap::parser::ValueSource;
 use clap::{ArgGroup, ArgMatches, Command};
 use nix::sys::signal::Signal;
 
-use oxetcd_agent::lock::{CODE_SIGNALLED, is_service};
+use oxetcd_agent::lock::CODE_SIGNALLED;
 use oxetcd_agent::reboot::{RebootError, finish, read_machine_id, reboot};
 use oxetcd_base::util::user_file;
 use oxetcd_fleet::rollout::semaphore::DIRECTORY;
@@ -19,6 +19,7 @@ use oxetcd_hookfile::reboot_window::{
     LENGTH_VARIABLE, LOCKSMITH_PREFIX, RebootWindow, START_VARIABLE, parse_file,
 };
 use oxetcd_system::host::stderr;
+use oxetcd_system::host::systemd::is_main_process;
 
 use crate::frame::args;
 use crate::frame::session::{self, Session};
@@ -169,7 +170,7 @@ impl From<RebootError> for Exit {
 }
 
 fn explain_signal(signal: Signal) -> Exit {
-    if signal == Signal::SIGTERM && is_service() {
+    if signal == Signal::SIGTERM && is_main_process() {
         return Exit::success();
     }
     Exit::plain(

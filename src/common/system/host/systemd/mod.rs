@@ -12,6 +12,7 @@ pub mod sandbox;
 mod service;
 mod sockets;
 
+use std::os::unix::process::parent_id;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -36,6 +37,16 @@ pub use sockets::{SocketError, Sockets};
 /// The first word of the status of a member that has a leader. `etcdctl recover` reads it.
 pub const LEADER: &str = "leader";
 pub const FOLLOWER: &str = "follower";
+
+/// Returns whether systemd has started this very process, and not a script that runs it.
+pub fn is_main_process() -> bool {
+    let is_set = |name| std::env::var_os(name).is_some();
+    match std::env::var("SYSTEMD_EXEC_PID") {
+        Ok(pid) => pid == std::process::id().to_string(),
+        // Older versions of systemd do not set that variable.
+        Err(_) => is_set("NOTIFY_SOCKET") || is_set("INVOCATION_ID") && parent_id() == 1,
+    }
+}
 
 /// Send a notification. A failure is ignored, and not logged either, since log messages are notifications too.
 fn notify(states: &[NotifyState<'_>]) {

@@ -33,7 +33,7 @@ pub fn explain_read_only(path: &Path) -> Option<String> {
     })
 }
 
-/// Whether this process was started by systemd as a service.
+/// Returns whether this process runs in a service of `Type=notify`, as in our own units, even below a wrapper script.
 pub fn is_service() -> bool {
     std::env::var_os("INVOCATION_ID").is_some() && std::env::var_os("NOTIFY_SOCKET").is_some()
 }

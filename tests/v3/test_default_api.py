@@ -38,6 +38,23 @@ def test_a_script_of_a_role_has_etcds_effect(start, is_ours):
     assert shell("etcdctl --user root:s3cret get /a --print-value-only").stdout == "1\n"
 
 
+@pytest.mark.parametrize("is_ours", [True, False], ids=["oxetcd", "etcd"])
+def test_only_a_command_that_has_done_nothing_is_repeated(start, is_ours):
+    member, shell = start(is_ours)
+    watch = "timeout 20 etcdctl watch /w | { read -r line; echo $line; touch $DONE; } & until [ -e $DONE ]; do etcdctl put /w 1 >/dev/null; done"
+    assert shell(watch, DONE=str(member.cluster.folder / "done")).stdout == "PUT\n"
+
+    # Its input is gone, and etcd's command would succeed with none.
+    done = shell("""echo '{"then": [{"action": "set", "key": "/t", "value": "1"}]}' | etcdctl txn""")
+    assert done.returncode != 0 and done.stdout == "" and "EOF" not in done.stderr
+
+
+def test_a_failed_command_under_a_lock_runs_once(start):
+    _, shell = start(True, "--enable-v2")
+    done = shell("etcdctl lock job -- sh -c 'echo ran; exit 2'")
+    assert (done.returncode, done.stdout) == (2, "ran\n")
+
+
 def test_the_commands_stay_ours_where_that_is_chosen_or_v2_keys_exist(start):
     for options, variables in [(["--enable-v2"], {}), ([], {"ETCDCTL_API": "2"}), ([], {"ETCDCTL_DEFAULT_API": "2"})]:
         member, shell = start(True, *options)

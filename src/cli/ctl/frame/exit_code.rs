@@ -48,6 +48,8 @@ pub(crate) struct Exit {
     api: Option<ApiError>,
     /// Whether the cluster refused the caller, with status 401.
     pub(crate) is_unauthorized: bool,
+    /// Whether the command has done nothing, because its endpoint does not serve the v2 API.
+    pub(crate) lacks_v2_api: bool,
 }
 
 impl Exit {
@@ -61,16 +63,6 @@ impl Exit {
     pub(crate) fn lacks_quorum(&self) -> bool {
         let code = self.api.as_ref().map(|error| error.error_code);
         matches!(code, Some(RAFT_INTERNAL | LEADER_ELECTION))
-    }
-
-    /// Returns whether the command has ended because it found no member.
-    pub(crate) fn is_unreachable(&self) -> bool {
-        self.code == UNREACHABLE
-    }
-
-    /// Returns whether the error is a response of the v2 keys API.
-    pub(crate) fn is_of_v2_api(&self) -> bool {
-        self.api.is_some()
     }
 
     /// Converts a local error whose text is the whole message.
@@ -137,6 +129,7 @@ impl Exit {
             verdict: None,
             api: None,
             is_unauthorized: false,
+            lacks_v2_api: false,
         }
     }
 
@@ -249,6 +242,10 @@ impl From<Error> for Exit {
                     ..Self::refused(error.to_string())
                 }
             }
+            Error::InvalidResponse { status: 404, .. } => Self {
+                lacks_v2_api: true,
+                ..Self::refused(error.to_string())
+            },
             Error::NoResponse { .. } | Error::InvalidResponse { .. } => {
                 Self::refused(error.to_string())
             }

@@ -178,6 +178,7 @@ impl Session {
                     let mut exit =
                         unreachable::explain(&peers, &error, &global.tls, is_in_site).await;
                     if self.lacks_v2(&error).await {
+                        exit.lacks_v2_api = true;
                         exit.message += "\nhint: the server has only the v3 API; use 'etcdctl v3', or for import --api v3";
                     }
                     if is_in_site && self.has_met_unknown_ca() {

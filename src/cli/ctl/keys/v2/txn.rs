@@ -86,14 +86,19 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     };
 
     let global = &global.with_parameters(super::EXACT);
-    if flags::is_change(matches) {
-        key_write::run_change(global, matches, &write)?;
+    let sent = if flags::is_change(matches) {
+        key_write::run_change(global, matches, &write)
     } else {
         session::run(global, async |session| {
             key_write::prepare(session, matches, &write).await?;
             transaction.send(session).await.map(drop)
-        })?;
-    }
+        })
+    };
+    // The input has been read, so etcd's command must not repeat this one.
+    sent.map_err(|mut exit| {
+        exit.lacks_v2_api = false;
+        exit
+    })?;
 
     if !transaction.has_succeeded.get() {
         return Err(Exit::plain(NOT_SUCCEEDED, "a comparison did not hold"));

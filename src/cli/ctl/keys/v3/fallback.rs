@@ -31,14 +31,7 @@ pub(crate) fn run_if_only_v3(
     attempt: Attempt,
     exit: Exit,
 ) -> Result<(), Exit> {
-    let can_repeat = match matches.subcommand_name() {
-        // These can have done nothing without v2 keys.
-        Some("get" | "watch" | "lock") => !exit.is_of_v2_api(),
-        // It has read its input.
-        Some("txn") => false,
-        Some(_) | None => exit.is_unreachable(),
-    };
-    if attempt == Attempt::Failed && !can_repeat {
+    if attempt == Attempt::Failed && !exit.lacks_v2_api {
         return Err(exit);
     }
 

@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import shutil
 import signal
 import socket
 import subprocess
@@ -102,6 +103,17 @@ def test_a_lost_working_directory_hides_no_other_check(start_etcd, theirs, proce
     obstacles, output = beside(member)
     assert_listed(obstacles, "cannot enter the working directory")
     assert "0 of 1 voter" in output
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+def test_options_are_checked_as_the_caller_in_a_directory_of_another_user(start_etcd):
+    cluster = start_etcd(size=1)
+    (member,) = cluster.members
+    member.stop()
+    for path in member.directory, member.directory / "member":
+        shutil.chown(path, "nobody")
+    obstacles, output = dry_run(cluster, "--", *cluster.to_options(member))
+    assert obstacles == [] and "the files are checked as root" in output
 
 
 def test_a_directory_without_data_is_an_obstacle(programs, folder):

@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa,
 from fixture.gateway import Gateway, Refused, encode
 from fixture.members import ROOT, Member, UpstreamCluster
 from fixture.ports import free_ports
-from fixture.processes import run, wait_for
+from fixture.processes import TIMEOUT, run, wait_for
 from fixture.switch import SwitchingCluster
 
 PAGES = [
@@ -228,11 +228,25 @@ def test_each_kind_of_key_verifies_a_jwt(programs, processes, folder, method, ke
         assert [read_with(member, one) for one in (token, token.rpartition(".")[0] + ".AAAA")] == [0, 16]
 
 
-def test_an_unusable_key_is_reported_and_passwords_work(programs, processes, folder):
-    options = [f"--auth-token=jwt,pub-key={Signer('ES256', folder).public},sign-method=RS256"]
-    with UpstreamCluster(programs / "etcd", processes, size=1, options=options) as cluster:
+@pytest.mark.parametrize("whose", ["programs", "upstream37"])
+@pytest.mark.parametrize("key", ["", "pub-key=absent,", "pub-key=jwt.pub,"], ids=["unset", "absent", "of another kind"])
+def test_an_unusable_key_stops_a_first_start(request, whose, processes, folder, key):
+    Signer("ES256", folder)
+    options = [f"--auth-token=jwt,{key.replace('=', f'={folder}/')}sign-method=RS256"]
+    (member,) = UpstreamCluster(request.getfixturevalue(whose) / "etcd", processes, size=1, options=options).members
+    member.start()
+    assert member.process.wait(TIMEOUT) != 0
+    assert re.search("JWT|missing key data|not a valid RSA public key", member.read_log())
+
+
+def test_an_unusable_key_does_not_stop_a_member_that_has_served(programs, processes, folder):
+    with UpstreamCluster(programs / "etcd", processes, size=1) as cluster:
+        (member,) = cluster.members
+        member.stop()
+        member.options = [f"--auth-token=jwt,pub-key={Signer('ES256', folder).public},sign-method=RS256"]
+        member.start()
         cluster.enable_access_control()
-        assert re.search("no JWT is accepted, because .*jwt.pub has no key for RS256", cluster.members[0].read_log())
+        assert re.search("no JWT is accepted, because .*jwt.pub has no key for RS256", member.read_log())
 
 
 def test_sockets_are_client_urls_at_which_root_needs_a_user(programs, upstream35, processes, folder, monkeypatch):

@@ -28,7 +28,7 @@ enum Verifier {
     Public(UnparsedPublicKey<Vec<u8>>),
 }
 
-/// The reason why the options give no key. The member starts all the same, because its own tokens need none.
+/// The reason why the options give no key.
 #[derive(Debug, thiserror::Error)]
 #[error("auth-token: no JWT is accepted, because {0}")]
 pub(crate) struct UnusableKey(String);

@@ -9,6 +9,7 @@ use tracing::warn;
 use oxetcd_lifecycle::bootstrap::TokenDirectory;
 use oxetcd_lifecycle::membership::{PeerAccess, Secrets};
 use oxetcd_replication::transport::{PeerPort, TlsMode};
+use oxetcd_replication::wal::DataDir;
 use oxetcd_system::config::sources::credentials::PEER_SECRET;
 use oxetcd_system::config::{DiscoveryUrl, MemberConfig, TlsFiles, TlsPolicy};
 use oxetcd_system::host::Failure;
@@ -41,6 +42,7 @@ impl Tls {
     /// [`Failure::Options`]: the first file that cannot be read or is not valid.
     pub(super) fn open(config: &MemberConfig) -> Result<Self, Failure> {
         let tls = Self::read(config)?;
+        check_jwt_key(config)?;
 
         let [client, peer] = check_certificate_usage(config);
         let has_peers = config.discovery.is_some() || !config.peers.is_empty();
@@ -144,9 +146,7 @@ impl Tls {
         tls.prepare()?;
 
         let mut warnings = tls.expiry_warnings();
-        if let Some(Err(error)) = config.etcd3.jwt.as_ref().map(JwtKey::open) {
-            warnings.push(error.to_string());
-        }
+        warnings.extend(check_jwt_key(config)?);
         read_token(config, |warning| warnings.push(warning))?;
         for outcome in check_certificate_usage(config) {
             warnings.extend(outcome?);
@@ -219,6 +219,24 @@ impl Tls {
         let acceptors = [&self.client, &self.peer].into_iter().flatten();
         acceptors.flat_map(Acceptor::describe_expired_cas).collect()
     }
+}
+
+/// Checks the key of `auth-token jwt`. Returns a warning if it is unusable and the host has run before, because 0.9.0 did not
+/// read the key, and an upgrade must not stop a member.
+///
+/// # Errors
+///
+/// [`Failure::Options`]: the key is unusable at a member's first start.
+fn check_jwt_key(config: &MemberConfig) -> Result<Option<String>, Failure> {
+    let Some(Err(error)) = config.etcd3.jwt.as_ref().map(JwtKey::open) else {
+        return Ok(None);
+    };
+    if config.proxy.is_some() || DataDir::is_used(&config.data_dir) {
+        return Ok(Some(error.to_string()));
+    }
+    Err(Failure::Options(format!(
+        "{error}. Correct that, or remove auth-token if your clients log in with passwords or certificates"
+    )))
 }
 
 /// The inode and ctime (seconds, nanoseconds) of each certificate and key file.

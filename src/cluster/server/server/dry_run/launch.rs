@@ -3,14 +3,17 @@
 
 use std::collections::BTreeMap;
 use std::ffi::{CString, OsString};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use nix::unistd::{Gid, Uid, User, geteuid, getgrouplist, setgid, setgroups, setuid};
 
 use oxetcd_lifecycle::bootstrap::Forecast;
+use oxetcd_system::config::MemberConfig;
 use oxetcd_system::config::sources::env::{self, Variables};
 use oxetcd_system::host::Failure;
+use oxetcd_system::host::owner::switch_to_owner;
 use oxetcd_system::host::systemd::{NextStart, PACKAGED_UNIT, UnitFiles};
 
 use super::process::EtcdProcess;
@@ -32,6 +35,8 @@ pub(super) struct Launch {
     directory: PathBuf,
     /// The `User=` setting of the systemd unit.
     user: Option<String>,
+    /// Whether a systemd unit starts it.
+    has_unit: bool,
 }
 
 impl Launch {
@@ -44,6 +49,7 @@ impl Launch {
             process: None,
             directory: PathBuf::from("."),
             user: None,
+            has_unit: false,
         }
     }
 
@@ -64,7 +70,9 @@ impl Launch {
         };
         let unit = unit.unwrap_or_default();
 
-        let start = match (read_unit(&unit, process.as_ref(), forecast), &process) {
+        let of_unit = read_unit(&unit, process.as_ref(), forecast);
+        let has_unit = of_unit.is_some();
+        let start = match (of_unit, &process) {
             (Some(start), _) => {
                 forecast.note(format!("options: from the files of {unit}"));
                 check_installation(&unit, &start, forecast);
@@ -103,6 +111,7 @@ impl Launch {
             process,
             directory: start.directory,
             user: start.user,
+            has_unit,
         })
     }
 
@@ -118,6 +127,27 @@ impl Launch {
         }
         self.switch_user()
             .map_err(|error| format!("cannot continue as the user of etcd: {error}").into())
+    }
+
+    /// Continues as the owner of the data directory if the daemon would, which it does as root outside a unit. Call this
+    /// before starting threads.
+    pub(super) fn follow_owner(&self, config: &MemberConfig, forecast: &mut Forecast) {
+        if self.has_unit || config.etcd_files.is_none() {
+            return;
+        }
+
+        let folder = config.find_owned_folder();
+        let shown = folder.display();
+        if self.process.is_some() {
+            if let Err(error) = switch_to_owner(folder) {
+                forecast.warn(format!("cannot run as the owner of {shown}: {error}"));
+            }
+        } else if geteuid().is_root() && folder.metadata().is_ok_and(|found| found.uid() != 0) {
+            // Options alone do not show whether a unit will start the daemon.
+            forecast.warn(format!(
+                "the files are checked as root: unless a unit runs etcd as root, repeat this as the owner of {shown}"
+            ));
+        }
     }
 
     fn switch_user(&self) -> nix::Result<()> {

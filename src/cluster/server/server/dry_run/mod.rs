@@ -20,7 +20,6 @@ use oxetcd_system::config::sources::env::Variables;
 use oxetcd_system::config::{
     Action, MemberConfig, TlsPolicy, argv, read_action, read_despite_errors,
 };
-use oxetcd_system::host::owner::switch_to_owner;
 use oxetcd_system::host::{Failure, exit, memory_limit, stderr};
 use oxetcd_system::net::roles;
 use oxetcd_system::net::tls::Connector;
@@ -47,7 +46,7 @@ struct DryRunOptions {
     /// Certificate of a client, with its intermediates, in PEM. May be repeated.
     #[arg(long, value_name = "FILE")]
     client_cert: Vec<PathBuf>,
-    /// Options of etcd, with the variables of this shell (default: those of its unit or process).
+    /// Options of etcd, with the variables and the user of this shell (default: those of its unit or process).
     #[arg(last = true)]
     options: Vec<OsString>,
 }
@@ -110,14 +109,7 @@ fn check() -> Result<Forecast, Failure> {
     let Some(config) = choose_data(config, is_whole, &launch, &mut forecast) else {
         return Ok(forecast);
     };
-    if let Some(files) = &config.etcd_files
-        && let Err(error) = switch_to_owner(config.find_owned_folder())
-    {
-        forecast.warn(format!(
-            "cannot run as the owner of {}: {error}",
-            files.data_dir.display()
-        ));
-    }
+    launch.follow_owner(&config, &mut forecast);
 
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -226,6 +218,7 @@ fn check_tls(config: &MemberConfig, forecast: &mut Forecast) -> Option<Connector
     client.peer_tls = None;
     client.etcd3.peer_tls = TlsPolicy::default();
     peer.client_tls = None;
+    peer.etcd3.jwt = None;
     peer.etcd3.client_tls = TlsPolicy::default();
 
     let [_, connector] = [client, peer].map(|config| {

@@ -35,7 +35,7 @@ print_advice() { tr -d '\r' <"$HOSTS_STATE/h1/said" | sed -n "s/^oxetcd: .*$1: /
 # print_files PATH...: print the names, owners, modes and checksums of files.
 print_files() { host_run h1 "{ find $* -printf '%p %U %G %m\n' && find $* -type f -exec sha256sum {} +; } | sort"; }
 # print_etcd_files PATH...: print the same without oxetcd's files, and with etcd's at the paths that they had before the switch.
-print_etcd_files() { print_files "$@" | sed -E '/\/member\/oxetcd|\/before-switch [0-9]|\/member\/snap [0-9]+ [0-9]+ 777$/d; s,/before-switch/,/,' | sort; }
+print_etcd_files() { print_files "$@" | sed -E '/\/member\/oxetcd|\/before-switch [0-9]|\/member\/snap( [0-9]+ [0-9]+ 6..)?$/d; s,/before-switch/,/,' | sort; }
 # put_back_etcd_files DIRECTORY: take the manual's step before a return to etcd.
 put_back_etcd_files() { succeeds "$(guide_text back-to-etcd/files | sed "s,/var/lib/etcd/default,$1,")"; }
 print_old_key() { host_run h1 "${@:-etcdctl}" get --print-value-only old; }

@@ -37,8 +37,23 @@ def fresh(start_etcd):
     return cluster, member
 
 
+@pytest.fixture
+def outside(switched):
+    """A member that 0.9.0 has switched, after its upgrade."""
+    cluster, member = switched
+    member.stop()
+    to_outer_layout(member)
+    cluster.switch(member)
+    return cluster, member
+
+
 @pytest.fixture(params=["switched", "fresh"])
 def any_member(request, version):
+    return request.getfixturevalue(request.param)
+
+
+@pytest.fixture(params=["switched", "fresh", "outside"])
+def any_layout(request, version):
     return request.getfixturevalue(request.param)
 
 
@@ -76,7 +91,15 @@ def to_outer_layout(member):
     """Put the files where 0.9.0 has them after a switch."""
     put_back_etcd_files(member)
     (member.directory / "oxetcd").unlink()
-    (member.directory / "member/oxetcd").rename(member.directory / "oxetcd")
+    (member.directory / "defaults").unlink()
+    own = (member.directory / "member/oxetcd").rename(member.directory / "oxetcd")
+    (own / "takeover.retired").rename(own / "takeover")
+
+
+def find_layout_warnings(programs, member):
+    done = subprocess.run([programs / "etcdctl", "--peers", member.url, "doctor"], capture_output=True, text=True, timeout=TIMEOUT, check=False)
+    assert "quorum" in done.stdout, done
+    return [line for line in done.stdout.splitlines() if f"{member.name}: the keys are outside the folder member" in line]
 
 
 def test_an_archive_of_member_has_the_present_keys(any_member, folder):
@@ -89,22 +112,34 @@ def test_an_archive_of_member_has_the_present_keys(any_member, folder):
     assert read_after_start(cluster, member) == "new"
 
 
-def test_a_copy_of_etcds_database_fails(any_member, folder):
-    _, member = any_member
+@pytest.mark.parametrize("flag", ["-a", "-L"])
+def test_a_copy_of_the_directory_has_the_present_keys(any_layout, folder, flag):
+    cluster, member = any_layout
+    member.stop()
+    run("cp", "-r", flag, member.directory, folder / "copy")
+    shutil.rmtree(member.directory)
+    (folder / "copy").rename(member.directory)
+    member.start()
+    assert member.process.wait(TIMEOUT) != 0
+    assert read_after_start(cluster, member) == "new"
+
+
+def test_a_copy_of_etcds_database_fails(any_layout, folder):
+    _, member = any_layout
     run("cp", member.directory / "member/snap/db", folder / "night.db", status=1)
 
 
 @pytest.mark.parametrize("version", ["3.4", "3.5"])
-def test_etcd_does_not_start_on_the_directory(any_member):
-    cluster, member = any_member
+def test_etcd_does_not_start_on_the_directory(any_layout):
+    cluster, member = any_layout
     member.stop()
     member.start()
     assert member.process.wait(TIMEOUT) != 0
     assert read_after_start(cluster, member) == "new"
 
 
-def test_etcd_3_7_does_not_start_on_the_directory(any_member, upstream37):
-    cluster, member = any_member
+def test_etcd_3_7_does_not_start_on_the_directory(any_layout, upstream37):
+    cluster, member = any_layout
     member.stop()
     assert subprocess.run([upstream37 / "etcd", *cluster.to_options(member)], capture_output=True, timeout=TIMEOUT, check=False).returncode
     assert read_after_start(cluster, member) == "new"
@@ -134,6 +169,17 @@ def test_a_wipe_after_a_restore_leaves_no_key(fresh, programs, folder, is_flat):
 
     shutil.rmtree(data)
     assert read_after_start(cluster, member) is None
+
+
+@pytest.mark.parametrize("wipe", ["rm -r member", "rm -r member/*", "mv member member.bak"])
+def test_a_wipe_keeps_etcds_default_ports(switched, programs, wipe):
+    cluster, member = switched
+    member.stop()
+    for _ in range(2):
+        run("sh", "-c", f'cd "$0" && rm -rf member.bak && {wipe}', member.directory)
+        assert "localhost:2380" in run(programs / "etcd", "-config=", "-print-config", "-data-dir", member.directory)
+        assert read_after_start(cluster, member) is None
+        assert "localhost:2380" in run(programs / "etcd", "-config=", "-print-config", "-data-dir", member.directory)
 
 
 def test_a_wipe_leaves_the_operators_files_alone(any_member):
@@ -173,38 +219,91 @@ def test_a_replaced_member_joins(start_etcd):
     assert read_after_start(cluster, replaced) == "old"
 
 
-def test_deleting_member_keeps_the_keys_of_a_switch_by_0_9_0(switched):
-    cluster, member = switched
+def test_scripts_fail_on_member_after_a_switch_by_0_9_0(outside, programs, folder):
+    cluster, member = outside
+    assert find_layout_warnings(programs, member)
     member.stop()
-    to_outer_layout(member)
-    for _ in range(2):
-        assert read_after_start(cluster, member) == "new"
-        assert not (member.directory / "member/snap/db").exists()
-        run("sh", "-c", 'rm -r "$1"/member/* "$1"/member/', "sh", member.directory)
-    assert read_after_start(cluster, member) == "new"
+    data = member.directory / "member"
+    run("tar", "czf", folder / "night.tgz", "-C", member.directory, "member", status=2)
+    run("mv", data, member.directory / "member.bak", status=1)
+    run("rm", "-r", data, status=1)
 
-    # The manual's way to end that exception.
-    (member.directory / "member/oxetcd").unlink()
-    run("mv", member.directory / "oxetcd", member.directory / "member")
+    # The guide of 0.9.0 advises this.
+    run("rm", "-rf", data)
+    assert read_after_start(cluster, member) == "new"
+    assert not data.exists()
+
+
+def test_the_operator_can_move_the_keys_of_a_switch_by_0_9_0_into_member(outside, programs):
+    cluster, member = outside
+    member.stop()
+    run("sh", "-c", 'cd "$0" && mkdir member && chown --reference=oxetcd member && mv oxetcd member', member.directory)
+    cluster.switch(member)
+    assert member.gateway.list("k") == {"k": "new"} and not find_layout_warnings(programs, member)
+
+    cluster.go_back(member)
+    assert member.gateway.list("k") == {"k": "old"}
+    member.stop()
     assert read_after_start(cluster, member) == "new"
     shutil.rmtree(member.directory / "member")
     assert read_after_start(cluster, member) is None
 
 
-def test_taking_a_restore_back_after_a_switch_by_0_9_0_names_the_keys(switched, programs, folder):
-    cluster, member = switched
-    restored, data = save_and_restore(programs, member, folder), member.directory / "member"
-    to_outer_layout(member)
-    assert read_after_start(cluster, member) == "later"
-    kept = data.rename(member.directory / "member.bak")
-    restored.rename(data)
+def test_etcd_returns_after_a_switch_by_0_9_0(outside):
+    cluster, member = outside
+    member.stop()
+    run("sh", "-c", 'cd "$0" && rm proxy && mv -T before-switch member', member.directory)
+    cluster.go_back(member)
+    assert member.gateway.list("k") == {"k": "old"}
+
+
+@pytest.mark.parametrize("has_restore", [False, True])
+def test_the_wipe_of_0_9_0s_guide_leaves_no_key(outside, programs, folder, has_restore):
+    cluster, member = outside
+    save_and_restore(programs, member, folder)
+    run("rm", "-rf", member.directory / "member", member.directory / "oxetcd")
+    if has_restore:
+        run(programs / "etcdutl", "snapshot", "restore", folder / "backup", "--data-dir", member.directory)
+    assert read_after_start(cluster, member) == ("new" if has_restore else None)
+
+
+def test_a_restore_keeps_the_keys_of_a_switch_by_0_9_0_aside(outside, programs, folder):
+    cluster, member = outside
+    save_and_restore(programs, member, folder).rename(member.directory / "member")
     assert read_after_start(cluster, member) == "new"
 
-    shutil.rmtree(data)
-    kept.rename(data)
-    assert "oxetcd.before-TIME: move it to" in start_failing(cluster, member)
-    (data / "oxetcd").unlink()
-    next(member.directory.glob("oxetcd.before-*")).rename(data / "oxetcd")
+    shutil.rmtree(member.directory / "member/oxetcd")
+    next(member.directory.glob("oxetcd.before-*")).rename(member.directory / "member/oxetcd")
+    assert read_after_start(cluster, member) == "later"
+
+
+@pytest.mark.parametrize(("unwanted", "value"), [("member/oxetcd", "new"), ("oxetcd", "later")])
+def test_a_restore_by_0_9_0_after_a_downgrade_needs_a_choice(any_member, programs, folder, unwanted, value):
+    cluster, member = any_member
+    restored = save_and_restore(programs, member, folder)
+    # That release renames the link instead of the folder that it leads to.
+    (member.directory / "oxetcd").rename(member.directory / "oxetcd.before-1")
+    (restored / "oxetcd-restore").rename(member.directory / "oxetcd")
+
+    assert "hold different data" in start_failing(cluster, member)
+    (member.directory / unwanted).rename(folder / "unwanted")
+    assert read_after_start(cluster, member) == value
+
+
+def test_a_replaced_store_is_kept_unless_it_is_hard_linked(fresh, folder):
+    cluster, member = fresh
+    # The copy has the same identity as the member, but lacks its last write.
+    run("cp", "-a", member.directory / "member", folder / "copy")
+    member.gateway.put("k", "later")
+    member.stop()
+    to_flat_layout(member.directory)
+    (member.directory / "member").unlink()
+    (folder / "copy").rename(member.directory / "member")
+    assert read_after_start(cluster, member) == "new"
+
+    (kept,) = member.directory.glob("oxetcd.before-*")
+    shutil.rmtree(member.directory / "member/oxetcd")
+    kept.rename(member.directory / "member/oxetcd")
     assert read_after_start(cluster, member) == "later"
 
 
@@ -240,19 +339,21 @@ def test_a_kill_at_any_step_of_the_migration_loses_nothing(request, version, fol
             assert not (member.directory / "member/snap/db").exists()
             assert not list(member.directory.glob("oxetcd.before-*/member.copy")) or call.startswith(("?unlink", "?rmdir"))
             kills, count = kills + 1, count + 1
-    assert kills >= 4
+    assert kills >= (2 if layout == "switched" else 4)
 
 
-def test_a_log_on_another_disk_keeps_the_files_in_place(fresh, folder):
+def test_a_log_on_another_disk_keeps_the_files_in_place(fresh, programs, folder):
     cluster, member = fresh
     member.stop()
     to_flat_layout(member.directory)
     (member.directory / "wal").symlink_to((member.directory / "wal").rename(folder / "disk"))
     assert read_after_start(cluster, member) == "new"
-    assert (member.directory / "member").is_file() and "a copy of that folder has none" in cluster.read_our_log(member)
+    assert (member.directory / "member").is_file() and "wal is a link or a mount" in cluster.read_our_log(member)
+    cluster.switch(member)
+    assert find_layout_warnings(programs, member)
 
 
-def test_a_log_on_another_disk_keeps_a_restore_by_0_9_0_in_place(fresh):
+def test_a_log_on_another_disk_keeps_a_restore_by_0_9_0_in_place(fresh, programs):
     cluster, member = fresh
     member.stop()
     own = member.directory / "oxetcd"
@@ -263,7 +364,9 @@ def test_a_log_on_another_disk_keeps_a_restore_by_0_9_0_in_place(fresh):
     (own / "wal").symlink_to("../disk")
     for _ in range(2):
         assert read_after_start(cluster, member) == "new"
-    assert "a copy of that folder has none" in cluster.read_our_log(member)
+    assert "wal is a link or a mount" in cluster.read_our_log(member) and not (member.directory / "member").exists()
+    cluster.switch(member)
+    assert find_layout_warnings(programs, member)
 
 
 def test_the_keys_are_in_member_on_overlayfs(fresh, folder):

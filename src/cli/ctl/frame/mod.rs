@@ -16,7 +16,6 @@ pub(super) mod number;
 pub(super) mod open_cluster;
 pub(super) mod output_file;
 pub(super) mod policy;
-pub(super) mod private_directory;
 pub(super) mod secret_write;
 pub(super) mod session;
 pub(super) mod site_names;

@@ -12,13 +12,13 @@ use oxetcd_base::util::user_file;
 use oxetcd_site::{Header, parse_member_address};
 use oxetcd_system::config::TlsFiles;
 use oxetcd_system::host::atomic_file::{self, PRIVATE};
-use oxetcd_system::host::stderr;
+use oxetcd_system::host::{private_directory, stderr};
 use oxetcd_system::net::managed::{Ca, read_public_key};
 use oxetcd_system::net::tls::Connector;
 
 use crate::cluster::security::certificates::{CA, CERTIFICATE, KEY};
 use crate::cluster::security::token::read_secret;
-use crate::frame::{args, private_directory};
+use crate::frame::args;
 use crate::{Exit, GlobalOptions};
 
 /// The directory with this user's credentials for one site.

@@ -1,20 +1,31 @@
 //! The durable changes from which a start builds etcd's layout of a data directory.
 
-use std::fs::{self, DirBuilder};
-use std::io;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, symlink};
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::Path;
 
 use tracing::warn;
 
 use oxetcd_replication::wal::DataDir;
-use oxetcd_system::config::layout::{ETCD_FOLDER, GUARD, REPLACED_PREFIX};
+use oxetcd_system::config::layout::{GUARD_TEXT, REPLACED_PREFIX};
 use oxetcd_system::host::Failure;
 use oxetcd_system::host::atomic_file::sync_directory_of;
 
-/// Makes etcd fail on this directory, as well as the scripts that read its `member/snap/db`.
-pub(super) fn guard(root: &Path) -> io::Result<()> {
-    create_link(GUARD, &root.join(ETCD_FOLDER).join("snap"))
+/// Creates a file that keeps etcd from starting, unless `path` exists.
+pub(crate) fn create_guard(path: &Path) -> io::Result<()> {
+    match File::create_new(path) {
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
+        file => {
+            sync_directory_of(path)?;
+            file?.write_all(GUARD_TEXT.as_bytes())
+        }
+    }
+}
+
+/// Returns whether two folders of ours have the same file `name`, or both lack it.
+pub(super) fn have_same(name: &str, first: &Path, second: &Path) -> bool {
+    fs::read(first.join(name)).ok() == fs::read(second.join(name)).ok()
 }
 
 /// Renames `earlier`, a folder of ours that `live` replaces. Deletes it instead if it has only hard links to the files of `live`.
@@ -23,7 +34,7 @@ pub(super) fn set_aside(root: &Path, earlier: &Path, live: &Path) -> Result<(), 
     rename_replaced(root, earlier, live).map_err(cannot_move(earlier))
 }
 
-pub(super) fn rename_replaced(root: &Path, earlier: &Path, live: &Path) -> io::Result<()> {
+pub(crate) fn rename_replaced(root: &Path, earlier: &Path, live: &Path) -> io::Result<()> {
     let now = jiff::Timestamp::now().as_nanosecond();
     let aside = root.join(format!("{REPLACED_PREFIX}{now}"));
 
@@ -41,11 +52,7 @@ pub(super) fn rename_replaced(root: &Path, earlier: &Path, live: &Path) -> io::R
     Ok(())
 }
 
-pub(super) fn create_folder(path: &Path) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(path)
-}
-
-pub(super) fn create_link(target: &str, path: &Path) -> io::Result<()> {
+pub(crate) fn create_link(target: &str, path: &Path) -> io::Result<()> {
     if path.symlink_metadata().is_ok() {
         return Ok(());
     }
@@ -53,12 +60,12 @@ pub(super) fn create_link(target: &str, path: &Path) -> io::Result<()> {
     sync_directory_of(path)
 }
 
-pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
+pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)?;
     sync_directory_of(to)?;
     sync_directory_of(from)
 }
 
-pub(super) fn cannot_move(path: &Path) -> impl Fn(io::Error) -> Failure {
+pub(crate) fn cannot_move(path: &Path) -> impl Fn(io::Error) -> Failure {
     move |error| format!("cannot move {}: {error}", path.display()).into()
 }

@@ -1,111 +1,81 @@
 //! Keeps the files of a member with etcd 3's options in the folder `member`, which the scripts of etcd's operators copy,
 //! move and delete. A start repeats whatever step a crash has cut short.
 
-use std::fs::{self, File};
-use std::io::{self, ErrorKind};
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::fs;
+use std::io;
+use std::path::Path;
 
 use tracing::{info, warn};
 
-use oxetcd_replication::wal::DataDir;
-use oxetcd_replication::wal::data_dir::notes::TAKEOVER_FILE;
 use oxetcd_system::config::layout::{
-    ETCD_FOLDER, GUARD, INNER_FOLDER, LINK_TO_OUTER, OWN_FOLDER, REPLACED_PREFIX, is_link_to,
+    ETCD_FOLDER, INNER_FOLDER, INNER_GUARD, OUTER_GUARD, OWN_FOLDER, RETIRED_FOLDER,
+    has_outer_folder, remove_stale_entries,
 };
-use oxetcd_system::config::{Defaults, MemberConfig, is_of_earlier_release};
-use oxetcd_system::host::Failure;
-use oxetcd_system::host::atomic_file::sync_directory_of;
+use oxetcd_system::config::{Defaults, MemberConfig};
+use oxetcd_system::host::{Failure, private_directory};
 
-use super::folders::{
-    cannot_move, create_folder, create_link, guard, rename, rename_replaced, set_aside,
-};
+use super::folders::{create_guard, create_link, have_same, rename, set_aside};
 use super::open_directory;
 use super::staged_restore::install_restore;
-
-/// The folder `member` while it is prepared.
-const NEXT_FOLDER: &str = "member.partial";
-
-/// The folder in `member` that has etcd's files once oxetcd serves.
-const RETIRED_FOLDER: &str = "before-switch";
+use super::takeover::retire_record;
+use crate::migrate::layout;
 
 /// Brings the data directory into its layout, and sets `config.data_dir` to the folder with our files.
 ///
 /// # Errors
 ///
-/// [`Failure`]: the directory is in use or cannot be written, or its folder `member` leads to no data.
+/// [`Failure`]: the directory is in use, cannot be written, or has two stores.
 pub fn arrange_directory(config: &mut MemberConfig) -> Result<(), Failure> {
-    let root = config.data_root.clone();
-    let (inner, outer) = (root.join(INNER_FOLDER), root.join(OWN_FOLDER));
-
-    if config.data_dir == root {
-        let is_wiped = is_link_to(&outer, INNER_FOLDER) && !root.join("lock").exists();
-        remove_unfinished(&root)?;
-        if !config.is_etcd3 || config.proxy.is_some() || is_of_earlier_release(&root) {
-            return Ok(());
-        }
-
-        // The operator's files beside a deleted `member` are no sign of a wrong directory.
-        let locked = (!is_wiped).then(|| open_directory(&root)).transpose()?;
-        if let Err(error) = nest(&root) {
-            warn_of_outside(&root, &error);
-        }
-        drop(locked);
-        if !inner.is_dir() {
-            return remove_unfinished(&root);
-        }
-        config.data_dir.clone_from(&inner);
+    layout::move_flat_files(config)?;
+    if config.data_dir == config.data_root {
+        return Ok(());
     }
+
     install_restore(config)?;
-
-    // The guide of 0.9.0 tells the operator to delete `member` after a switch, so those keys must stay outside.
-    let was_switched = config.etcd_files.is_some() || outer.join(TAKEOVER_FILE).exists();
-    if config.data_dir == outer && !was_switched {
-        let _lock = DataDir::lock(&outer)?;
-        if let Err(error) = move_into_member(&root) {
-            warn_of_outside(&root, &error);
-        }
-        if !outer.exists() {
-            config.data_dir.clone_from(&inner);
-        }
+    layout::move_outer_folder(config)?;
+    let (root, own) = (&config.data_root, &config.data_dir);
+    if *own == root.join(INNER_FOLDER) && has_outer_folder(root) {
+        set_copy_aside(root)?;
     }
+    layout::set_flat_files_aside(root, own)?;
 
-    if config.data_dir == inner {
-        check_link(config)?;
-        if outer.is_dir() && !is_link_to(&outer, INNER_FOLDER) {
-            set_aside(&root, &outer, &inner)?;
-        }
+    if let Some(defaults) = Defaults::recall(own, root) {
+        open_directory(own)?;
+        let written = defaults.write(own);
+        written.map_err(|error| format!("cannot write to {}: {error}", own.display()))?;
     }
-    set_flat_files_aside(&root, &config.data_dir)?;
-
     if config.etcd_files.is_none() {
-        if !config.data_dir.exists() {
-            open_directory(&config.data_dir)?;
+        if !own.exists() {
+            open_directory(own)?;
         }
         retire_etcd_files(config);
     }
     Ok(())
 }
 
-fn warn_of_outside(root: &Path, error: &io::Error) {
-    warn!(path = %root.display(), %error, "the keys stay outside the folder 'member', so a copy of that folder has none");
+/// Returns whether the scripts for etcd expect this member's keys in the folder `member`, and they are elsewhere.
+pub fn has_keys_outside(config: &MemberConfig) -> bool {
+    let root = &config.data_root;
+    config.data_dir == root.join(OWN_FOLDER) || config.data_dir == *root && config.is_etcd3
 }
 
-/// Fails if `member` is a copy from a time when the keys were outside.
-fn check_link(config: &MemberConfig) -> Result<(), Failure> {
-    let (root, link) = (&config.data_root, &config.data_dir);
-    if !is_link_to(link, LINK_TO_OUTER) {
-        return Ok(());
-    }
-    // An operator who has put etcd's files back, and moved ours away, wants to switch again.
-    if config.etcd_files.is_some() {
-        return fs::remove_file(link).map_err(cannot_move(link));
+/// Sets the folder `oxetcd` aside if it only repeats the one in `member`, as after a copy that has followed the link.
+///
+/// # Errors
+///
+/// [`Failure::Directory`]: the folders differ. Either may be the present one, because 0.9.0 uses only the outer one.
+fn set_copy_aside(root: &Path) -> Result<(), Failure> {
+    let (inner, outer) = (root.join(INNER_FOLDER), root.join(OWN_FOLDER));
+    // Each start changes this file.
+    if have_same("member", &inner, &outer) {
+        return set_aside(root, &outer, &inner);
     }
 
     Err(Failure::Directory(format!(
-        "{root}/member has no keys, because they were in {root}/oxetcd, which is gone. If a restore has replaced them, they \
-         are in a folder {root}/{REPLACED_PREFIX}TIME: move it to {root}/{INNER_FOLDER}, in place of that link. To start \
-         without them, remove {root}/member",
+        "{inner} and {outer} hold different data. Move the one that you do not want out of {root}, and start again. If 0.9.0 \
+         has run here last, it has served the keys in {outer}",
+        inner = inner.display(),
+        outer = outer.display(),
         root = root.display()
     )))
 }
@@ -113,133 +83,55 @@ fn check_link(config: &MemberConfig) -> Result<(), Failure> {
 /// Moves etcd's files from where etcd and its scripts would take them for the present data.
 /// If there are any, call it only once the member serves.
 pub fn retire_etcd_files(config: &MemberConfig) {
-    let root = &config.data_root;
-    if config.data_dir == *root {
+    let (root, own) = (&config.data_root, &config.data_dir);
+    if own == root {
         return;
     }
 
-    let is_outside = config.data_dir == root.join(OWN_FOLDER);
-    let retire = || {
-        create_folder(&root.join(ETCD_FOLDER))?;
-        if is_outside {
-            create_link(LINK_TO_OUTER, &root.join(INNER_FOLDER))?;
-        } else {
-            create_link(INNER_FOLDER, &root.join(OWN_FOLDER))?;
-        }
-        move_etcd_files(&root.join(ETCD_FOLDER))?;
-        guard(root)
+    let retired = if has_keys_outside(config) {
+        remove_member(root)
+    } else {
+        guard_member(root)
     };
 
     // A full disk must not keep a member from serving.
-    if let Err(error) = retire() {
+    if let Err(error) = retired.and_then(|()| Defaults::remember(own, root)) {
         warn!(path = %root.display(), %error, "cannot keep etcd from starting on outdated files, retrying at the next start");
     }
 }
 
-/// Gives the files that lie directly in `root` a second name in a new `member`, which one rename then puts in force.
-fn nest(root: &Path) -> io::Result<()> {
-    let names = DataDir::list_own(root)?;
-    check_movable(root, &names)?;
+/// Leaves no `member` beside keys that are outside it, because only then does a copy of it fail.
+fn remove_member(root: &Path) -> io::Result<()> {
+    create_guard(&root.join(OUTER_GUARD))?;
 
-    let next = root.join(NEXT_FOLDER);
-    let own = next.join(OWN_FOLDER);
-    link_files(root, &names, &own)?;
-    Defaults::keep(&own)?;
-    create_link(GUARD, &next.join("snap"))?;
-    sync_directory_of(&own)?;
-    create_link(INNER_FOLDER, &root.join(OWN_FOLDER))?;
-
-    // Until the rename, the copy of this file stands for it.
     let member = root.join(ETCD_FOLDER);
-    if member.is_file() {
-        fs::remove_file(&member)?;
-        info!(path = %root.join(INNER_FOLDER).display(), "data moved into the folder 'member'");
-    }
-    rename(&next, &member)
-}
-
-/// Fails if an entry of `folder` is a link or a mount, which a move would break.
-fn check_movable(folder: &Path, names: &[impl AsRef<str>]) -> io::Result<()> {
-    let device = fs::metadata(folder)?.dev();
-    for name in names.iter().map(AsRef::as_ref) {
-        let metadata = fs::symlink_metadata(folder.join(name))?;
-        // On overlayfs, each file reports the device of its layer.
-        if metadata.is_symlink() || metadata.is_dir() && metadata.dev() != device {
-            return Err(io::Error::other(format!("{name} is a link or a mount")));
-        }
-    }
-    Ok(())
-}
-
-/// Removes what an interrupted [`nest`] or a deleted `member` has left in `root`.
-fn remove_unfinished(root: &Path) -> Result<(), Failure> {
-    let (next, link) = (root.join(NEXT_FOLDER), root.join(OWN_FOLDER));
-    if next.is_dir() {
-        let _lock = DataDir::lock_unchecked(root)?;
-        fs::remove_dir_all(&next).map_err(cannot_move(&next))?;
-    }
-    if is_link_to(&link, INNER_FOLDER) {
-        fs::remove_file(&link).map_err(cannot_move(&link))?;
-    }
-    Ok(())
-}
-
-fn link_files(from: &Path, names: &[impl AsRef<Path>], to: &Path) -> io::Result<()> {
-    create_folder(to)?;
-    for name in names {
-        let (source, target) = (from.join(name), to.join(name));
-        if source.is_dir() {
-            let entries = fs::read_dir(&source)?.map(|entry| Ok(PathBuf::from(entry?.file_name())));
-            link_files(&source, &entries.collect::<io::Result<Vec<_>>>()?, &target)?;
-        } else if fs::hard_link(&source, &target).is_err() {
-            fs::copy(&source, &target)?;
-            File::open(&target)?.sync_all()?;
-        }
-    }
-    File::open(to)?.sync_all()
-}
-
-/// Moves our files out of `root` itself, where they would come back to life once `live` is deleted.
-fn set_flat_files_aside(root: &Path, live: &Path) -> Result<(), Failure> {
-    let partial = root.join(format!("{REPLACED_PREFIX}partial"));
-    if !root.join("lock").is_file() && !partial.is_dir() {
+    if !member.exists() || fs::remove_dir(&member).is_ok() {
         return Ok(());
     }
-
-    let holder = if root.join("lock").is_file() {
-        root
-    } else {
-        &partial
-    };
-    let _lock = DataDir::lock_unchecked(holder)?;
-    let move_all = || {
-        create_folder(&partial)?;
-        for name in DataDir::list_own(root)? {
-            match fs::rename(root.join(&name), partial.join(&name)) {
-                // A log that is left on a disk of its own starts no member.
-                Err(error) if error.kind() == ErrorKind::ResourceBusy => {}
-                moved => moved?,
-            }
-        }
-        rename_replaced(root, &partial, live)
-    };
-    if let Err(error) = move_all() {
-        warn!(path = %root.display(), %error, "cannot set earlier data aside, retrying at the next start");
+    let retired = root.join(RETIRED_FOLDER);
+    if retired.exists() {
+        add_time_to_name(&retired)?;
     }
+    rename(&member, &retired)?;
+    log_retired(&retired);
     Ok(())
 }
 
-/// Moves the folder `oxetcd` of an earlier release's restore into `member`.
-fn move_into_member(root: &Path) -> io::Result<()> {
-    let (inner, outer) = (root.join(INNER_FOLDER), root.join(OWN_FOLDER));
-    check_movable(root, &[OWN_FOLDER])?;
-    check_movable(&outer, &DataDir::list_own(&outer)?)?;
+/// Makes the folder `member`, which has our files, useless for etcd.
+fn guard_member(root: &Path) -> io::Result<()> {
+    let member = root.join(ETCD_FOLDER);
+    private_directory::create(&member)?;
+    create_link(INNER_FOLDER, &root.join(OWN_FOLDER))?;
+    move_etcd_files(&member)?;
+    retire_record(&root.join(INNER_FOLDER))?;
+    create_guard(&root.join(INNER_GUARD))?;
 
-    create_folder(&root.join(ETCD_FOLDER))?;
-    if inner.is_symlink() {
-        fs::remove_file(&inner)?;
+    // Undo `remove_member`, if the keys have been outside.
+    let (outside, inside) = (root.join(RETIRED_FOLDER), member.join(RETIRED_FOLDER));
+    if outside.is_dir() && !inside.exists() {
+        rename(&outside, &inside)?;
     }
-    rename(&outer, &inner)
+    remove_stale_entries(root).map(drop)
 }
 
 fn move_etcd_files(member: &Path) -> io::Result<()> {
@@ -247,17 +139,25 @@ fn move_etcd_files(member: &Path) -> io::Result<()> {
         return Ok(());
     }
 
-    // An operator who has copied the files back for etcd has left the originals here.
     let retired = member.join(RETIRED_FOLDER);
     if retired.join("snap").exists() {
-        let now = jiff::Timestamp::now().as_second();
-        rename(&retired, &retired.with_extension(now.to_string()))?;
+        add_time_to_name(&retired)?;
     }
-    create_folder(&retired)?;
+    private_directory::create(&retired)?;
 
     // Only `snap` must make room for the guard, so the log may stay on a disk of its own.
     let _ = rename(&member.join("wal"), &retired.join("wal"));
     rename(&member.join("snap"), &retired.join("snap"))?;
-    info!(path = %retired.display(), "etcd's files moved; they are needed only for the way back");
+    log_retired(&retired);
     Ok(())
+}
+
+/// Renames the originals that an operator has left in `retired` when copying them back for etcd.
+fn add_time_to_name(retired: &Path) -> io::Result<()> {
+    let now = jiff::Timestamp::now().as_second();
+    rename(retired, &retired.with_extension(now.to_string()))
+}
+
+fn log_retired(retired: &Path) {
+    info!(path = %retired.display(), "etcd's files moved; they are needed only for the way back");
 }

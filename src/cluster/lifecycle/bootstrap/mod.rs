@@ -23,7 +23,7 @@
 //!   service.
 
 mod defragment;
-mod folders;
+pub(crate) mod folders;
 mod force_new_cluster;
 mod forced;
 mod found;
@@ -84,7 +84,7 @@ pub use join::{SeatRequest, request_seat};
 pub use joint_restore::{JointRestore, RestoreInputs};
 use local::to_history_limits;
 pub use local::{Contacts, PreparedMember, PreparedStandby, Started};
-pub use member_folder::{arrange_directory, retire_etcd_files};
+pub use member_folder::{arrange_directory, has_keys_outside, retire_etcd_files};
 pub use moved_directory::DirectoryRecord;
 pub use staged_restore::{stage_restore, to_installed};
 pub use survey::{can_authenticate, listen_time};
@@ -230,7 +230,7 @@ fn recreate(directory: DataDir, path: &Path) -> Result<DataDir, Failure> {
 }
 
 /// Opens the data directory. The variables of etcd 3 apply to it from now on, unless it has data that ignores them.
-fn open_directory(path: &Path) -> Result<DataDir, Failure> {
+pub(crate) fn open_directory(path: &Path) -> Result<DataDir, Failure> {
     let directory = open_unmarked(path)?;
     if !is_of_earlier_release(path) {
         directory.permit_etcd3_options()?;

@@ -6,16 +6,18 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use oxetcd_replication::wal::DataDir;
-use oxetcd_system::config::layout::{ETCD_FOLDER, INNER_FOLDER, OWN_FOLDER, STAGED_FOLDER};
+use oxetcd_system::config::layout::{
+    ETCD_FOLDER, INNER_FOLDER, INNER_GUARD, OWN_FOLDER, STAGED_FOLDER, has_outer_folder,
+};
 use oxetcd_system::config::{Defaults, MemberConfig};
-use oxetcd_system::host::Failure;
+use oxetcd_system::host::{Failure, private_directory};
 
-use super::folders::{create_folder, guard, rename, set_aside};
+use super::folders::{create_guard, have_same, rename, set_aside};
 
 /// Moves the restored folder `oxetcd` of `data_dir` into its folder `member`.
 pub fn stage_restore(data_dir: &Path) -> io::Result<()> {
-    create_folder(&data_dir.join(ETCD_FOLDER))?;
-    guard(data_dir)?;
+    private_directory::create(&data_dir.join(ETCD_FOLDER))?;
+    create_guard(&data_dir.join(INNER_GUARD))?;
     rename(&data_dir.join(OWN_FOLDER), &data_dir.join(STAGED_FOLDER))
 }
 
@@ -49,18 +51,21 @@ pub(super) fn install_restore(config: &mut MemberConfig) -> Result<(), Failure> 
         };
     }
 
-    let is_same = |name: &str| -> Result<bool, Failure> {
-        let restored = fs::read(staged.join(name)).map_err(failed)?;
-        Ok(fs::read(own.join(name)).is_ok_and(|found| found == restored))
-    };
-    // Each start changes the file `member`.
-    if !is_same("member")? && is_same("key")? {
-        return Err(Failure::Directory(format!(
-            "the member in {} has already run on the restore in {staged}. To keep its writes, remove {staged}; to go back \
-             to the snapshot, restore it again",
-            own.display(),
-            staged = staged.display()
-        )));
+    let mut replaced = Vec::from_iter(own.exists().then(|| own.clone()));
+    if has_outer_folder(root) {
+        replaced.push(root.join(OWN_FOLDER));
+    }
+    fs::read(staged.join("member")).map_err(failed)?;
+    for earlier in &replaced {
+        // Each start changes the file `member`.
+        if have_same("key", earlier, &staged) && !have_same("member", earlier, &staged) {
+            return Err(Failure::Directory(format!(
+                "the member in {} has already run on the restore in {staged}. To keep its writes, remove {staged}; to go back \
+                 to the snapshot, restore it again",
+                earlier.display(),
+                staged = staged.display()
+            )));
+        }
     }
     let _lock = DataDir::lock(&staged)?;
 
@@ -72,10 +77,9 @@ pub(super) fn install_restore(config: &mut MemberConfig) -> Result<(), Failure> 
     };
     defaults.settle(&staged).map_err(failed)?;
 
-    if own.is_symlink() {
-        fs::remove_file(&own).map_err(failed)?;
-    } else if own.exists() {
-        set_aside(root, &own, &staged)?;
+    // Install the restore last, because only its name shows that it replaces the others.
+    for earlier in &replaced {
+        set_aside(root, earlier, &staged)?;
     }
     rename(&staged, &own).map_err(failed)?;
     config.data_dir = own;

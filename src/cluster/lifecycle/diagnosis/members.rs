@@ -75,6 +75,7 @@ pub fn diagnose(answered: &[MemberAnswer], own: Vec<Finding>, has_quorum: bool) 
     findings.extend(cluster_version(&members));
     findings.extend(migration_copies(&members));
     findings.extend(missing_backups(&members));
+    findings.extend(keys_outside(&members));
     findings.extend(guest_writes(&members));
     findings.extend(joining(&members));
     if !has_expiry {
@@ -413,6 +414,23 @@ fn missing_backups(members: &[Member<'_>]) -> Option<Finding> {
             "backups",
             format!("{}: no nightly backups are made", names.join(", ")),
             "on each: systemctl enable --now etcd-backup.timer; if you make backups in another way, mask that timer",
+        )
+    })
+}
+
+/// Warns of the members on which a script for etcd cannot save or delete the keys by the folder `member`.
+fn keys_outside(members: &[Member<'_>]) -> Option<Finding> {
+    let names = list_flagged(members, "oxetcd_keys_outside_member_folder");
+    (!names.is_empty()).then(|| {
+        finding(
+            Level::Warning,
+            "layout",
+            format!(
+                "{}: the keys are outside the folder member, so copying or deleting it does not save or wipe them",
+                names.join(", ")
+            ),
+            "the member has logged the reason at its start; see \"If the keys are outside member\" in \
+             /usr/share/doc/oxetcd/docs/migrate/from-etcd.md",
         )
     })
 }

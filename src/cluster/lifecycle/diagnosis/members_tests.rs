@@ -99,6 +99,11 @@ fn each_check_finds_what_it_is_for() {
         ),
         ("oxetcd_migration_copy 1", Level::Warning, "old data"),
         ("oxetcd_backup_timer_unused 1", Level::Warning, "backups"),
+        (
+            "oxetcd_keys_outside_member_folder 1",
+            Level::Warning,
+            "layout",
+        ),
         ("oxetcd_joining_blocked 1", Level::Warning, "joining"),
         ("oxetcd_wal_vanished 1", Level::Problem, "alarms"),
         ("oxetcd_watches_lagged_total 2", Level::Warning, "watches"),

@@ -8,8 +8,11 @@
 //! 5. [`complete`] writes a snapshot, so that no later start needs the old rules.
 //!
 //! Each start reads the progress from the snapshot and the log, so a crash only repeats a step.
+//!
+//! Before all of them, and at any cluster version, `layout` moves the member's files into the folder `member`.
 
 pub(crate) mod first_release;
+pub(crate) mod layout;
 mod raise;
 
 use tracing::{info, warn};

@@ -7,6 +7,7 @@ use tokio::runtime::Handle;
 use tracing::{info, warn};
 
 use oxetcd_base::cluster::Address;
+use oxetcd_lifecycle::bootstrap::has_keys_outside;
 use oxetcd_system::config::MemberConfig;
 use oxetcd_system::host::{Failure, memory_limit};
 use oxetcd_system::limits;
@@ -105,6 +106,7 @@ pub(super) fn measure(
         election_timeout: config.election_timeout,
         quota_bytes: config.quota_bytes,
         data_dir: config.data_dir.clone(),
+        has_keys_outside: has_keys_outside(config),
         started: Timestamp::now(),
         listed_size: match config.cluster_size {
             Some(size) if config.has_shared_name() => size,

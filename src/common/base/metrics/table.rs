@@ -119,6 +119,7 @@ pub static TABLE: &[Metric] = &[
     row("oxetcd_disk_free_bytes", Gauge, Bytes, &[], "Free space of the file system with the data directory, for this process."),
     row("oxetcd_disk_size_bytes", Gauge, Bytes, &[], "Size of that file system."),
     row("oxetcd_backup_timer_unused", Gauge, Count, &[], "Whether this member runs as etcd.service, and etcd-backup.timer is neither enabled, running nor masked."),
+    row("oxetcd_keys_outside_member_folder", Gauge, Count, &[], "Whether this member has etcd 3's options or layout, and its keys are outside the folder member of the data directory."),
     row("oxetcd_migration_copy", Gauge, Count, &[], "Whether the data directory still holds a folder before-version-N, the copy of its data from before a migration."),
 
     row("oxetcd_apply_duration_seconds", Histogram, Seconds, &[], "Time to apply a batch of committed entries."),

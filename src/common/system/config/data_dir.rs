@@ -5,8 +5,8 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use super::layout::{
-    ETCD_FOLDER, INNER_FOLDER, LINK_TO_OUTER, OWN_FOLDER, REPLACED_PREFIX, STAGED_FOLDER,
-    is_guarded, is_link_to,
+    ETCD_FOLDER, INNER_FOLDER, INNER_GUARD, OWN_FOLDER, REPLACED_PREFIX, STAGED_FOLDER,
+    has_outer_folder, is_guard,
 };
 
 /// The data directory that `etcd.service` sets.
@@ -97,7 +97,7 @@ fn is_leftover(entry: DirEntry) -> bool {
     name == "fixtures"
         || name.to_string_lossy().starts_with(REPLACED_PREFIX)
         || entry.path().join("snap/db").is_file()
-        || is_guarded(&entry.path())
+        || is_guard(&entry.path().join("snap"))
 }
 
 /// Tells whether a data directory has files of etcd, or what is left of them.
@@ -118,15 +118,14 @@ fn locate(configured: &Path, wal_dir: Option<&Path>, of_unit: &Path) -> DataLoca
 
         let member = directory.join(ETCD_FOLDER);
         let (inner, outer) = (directory.join(INNER_FOLDER), directory.join(OWN_FOLDER));
-        let has_inner = inner.is_dir() && !is_link_to(&inner, LINK_TO_OUTER);
-        let has_outer = outer.is_dir() && !is_link_to(&outer, INNER_FOLDER);
+        let has_outer = has_outer_folder(directory);
         let was_of_etcd =
             || !is_claimed(directory) && (is_of_etcd || has_traces_of_etcd(directory));
         let is_nested = member.is_dir() || !member.exists() && (has_outer || was_of_etcd());
 
-        let has_etcd_files = member.is_dir() && !is_guarded(&member);
+        let has_etcd_files = member.is_dir() && !is_guard(&directory.join(INNER_GUARD));
         is_nested.then(|| DataLocation {
-            own: if has_outer && !has_inner {
+            own: if has_outer && !inner.is_dir() {
                 outer
             } else {
                 inner

@@ -2,7 +2,8 @@
 //!
 //! A member that has taken over etcd's data keeps etcd's defaults, such as its ports. Its files are then within etcd's
 //! directory, which is the only sign of that. A restore must not change the defaults, but it chooses the place of the files
-//! by its own flags. So it leaves a file that names them.
+//! by its own flags. So it leaves a file that names them. Nor must deleting the folder `member` change the defaults, so
+//! the data directory has such a file too.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -10,10 +11,10 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use super::data_dir::{DataLocation, UNIT_DATA_DIR, has_traces_of_etcd, is_claimed};
-use super::layout::{INNER_FOLDER, OWN_FOLDER, STAGED_FOLDER};
+use super::layout::{INNER_FOLDER, INNER_GUARD, OWN_FOLDER, STAGED_FOLDER};
 
 /// The file in a directory of ours that names its defaults.
-const DEFAULTS_FILE: &str = "defaults";
+pub(super) const DEFAULTS_FILE: &str = "defaults";
 
 /// The values of the options that are not set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +33,9 @@ impl Defaults {
 
     fn choose_for_unit(location: &DataLocation, has_own_address: bool, of_unit: &Path) -> Self {
         let (own, directory) = (&location.own, &location.root);
+        if Self::recall(own, directory).is_some() {
+            return Self::find_in(directory, location.is_nested(), has_own_address);
+        }
         if *own != directory.join(STAGED_FOLDER) {
             return Self::find_in(own, location.is_nested(), has_own_address);
         }
@@ -45,7 +49,7 @@ impl Defaults {
         {
             return Self::find_in(&earlier, true, has_own_address);
         }
-        if is_claimed(directory) {
+        if is_claimed(directory) || Self::read(directory).is_some() {
             return Self::find_in(directory, false, has_own_address);
         }
 
@@ -113,6 +117,27 @@ impl Defaults {
         }
     }
 
+    /// Names the defaults of our directory `own` in `root`, the directory of etcd that it is in, where they outlast a wipe.
+    ///
+    /// # Errors
+    ///
+    /// The file cannot be written.
+    pub fn remember(own: &Path, root: &Path) -> io::Result<()> {
+        let defaults = Self::read(own).unwrap_or(Self::Etcd3);
+        if Self::read(root) == Some(defaults) {
+            return Ok(());
+        }
+        defaults.write(root)
+    }
+
+    /// Returns the defaults that `root` remembers, if our directory `own` is gone and etcd has not run there since.
+    pub fn recall(own: &Path, root: &Path) -> Option<Self> {
+        if own.exists() || root.join(INNER_GUARD).is_dir() {
+            return None;
+        }
+        Self::read(root)
+    }
+
     fn to_word(self) -> &'static str {
         match self {
             Self::Own => "oxetcd",
@@ -161,6 +186,21 @@ mod tests {
             for has_own_address in [false, true] {
                 assert_eq!(choose(files, has_own_address, true), wanted, "{files}");
             }
+        }
+    }
+
+    #[test]
+    fn a_wiped_directory_keeps_its_defaults_until_etcd_runs_there() {
+        for (files, wanted) in [
+            ("defaults=etcd3", Etcd3),
+            ("defaults=oxetcd", Own),
+            ("defaults=oxetcd oxetcd.before-1/member", Own),
+            ("defaults=oxetcd member/.hidden", Own),
+            ("defaults=etcd3 STAGED/member", Etcd3),
+            ("defaults=oxetcd STAGED/defaults=etcd3", Own),
+            ("defaults=oxetcd member/snap/db", Etcd3),
+        ] {
+            assert_eq!(choose(files, false, true), wanted, "{files}");
         }
     }
 

@@ -1,7 +1,11 @@
 //! The names in a data directory that has etcd's layout. `docs/development/disk-format.md` describes it.
 
-use std::fs;
+use std::ffi::OsStr;
+use std::fs::{self, Metadata};
+use std::io;
 use std::path::Path;
+
+use super::defaults::DEFAULTS_FILE;
 
 /// The folder of a member's data in etcd's data directory. A file of ours has the same name.
 pub const ETCD_FOLDER: &str = "member";
@@ -12,23 +16,62 @@ pub const OWN_FOLDER: &str = "oxetcd";
 /// The folder with our files.
 pub const INNER_FOLDER: &str = "member/oxetcd";
 
-/// The target of the link that stands for [`INNER_FOLDER`] if our files must stay outside.
-pub const LINK_TO_OUTER: &str = "../oxetcd";
-
 /// The folder of a restore that takes the place of [`INNER_FOLDER`] at the next start.
 pub const STAGED_FOLDER: &str = "member/oxetcd-restore";
 
 /// The beginning of the name of a folder with data that a restore has replaced.
 pub const REPLACED_PREFIX: &str = "oxetcd.before-";
 
-/// The target of the link `member/snap`, which leads nowhere. Unlike a file, such a link is no obstacle for 0.9.0.
-pub const GUARD: &str = "not the data of etcd: use etcdctl snapshot save";
+/// The folder with etcd's files once oxetcd serves. It is in [`ETCD_FOLDER`] if our files are, and otherwise replaces it.
+pub const RETIRED_FOLDER: &str = "before-switch";
+
+/// The guard of a folder `member` that has our files. etcd needs a folder of this name, and so does a copy of `snap/db`.
+pub const INNER_GUARD: &str = "member/snap";
+
+/// The guard of a data directory whose keys must stay in [`OWN_FOLDER`], and which therefore has no `member`. etcd takes it for
+/// the folder of a proxy, and fails.
+pub const OUTER_GUARD: &str = "proxy";
+
+/// The content of a guard, which is a file that keeps etcd from starting.
+pub const GUARD_TEXT: &str = "This file keeps etcd from starting on the data of oxetcd. For a backup, use etcdctl snapshot save.\n";
 
 pub fn is_link_to(path: &Path, target: &str) -> bool {
     fs::read_link(path).is_ok_and(|found| found == Path::new(target))
 }
 
-/// Tells whether `member`, which is that folder under any name, is ours alone.
-pub(crate) fn is_guarded(member: &Path) -> bool {
-    is_link_to(&member.join("snap"), GUARD)
+/// Returns whether `root` has our files in [`OWN_FOLDER`], and not just a link of that name.
+pub fn has_outer_folder(root: &Path) -> bool {
+    let outer = root.join(OWN_FOLDER);
+    outer.is_dir() && !is_link_to(&outer, INNER_FOLDER)
+}
+
+/// Returns whether `path` is a guard. A crash or a full disk may have cut its text short.
+pub fn is_guard(path: &Path) -> bool {
+    let is_short = |file: Metadata| file.is_file() && file.len() <= GUARD_TEXT.len() as u64;
+    fs::metadata(path).is_ok_and(is_short)
+        && fs::read_to_string(path).is_ok_and(|text| GUARD_TEXT.starts_with(&text))
+}
+
+/// Removes the link and the guard that outlast the folder with our files. Returns whether there were any.
+///
+/// # Errors
+///
+/// The directory cannot be written.
+pub fn remove_stale_entries(root: &Path) -> io::Result<bool> {
+    let (link, guard) = (root.join(OWN_FOLDER), root.join(OUTER_GUARD));
+    let has_link = is_link_to(&link, INNER_FOLDER) && !root.join(ETCD_FOLDER).is_dir();
+    let has_guard = is_guard(&guard) && !has_outer_folder(root);
+
+    if has_link {
+        fs::remove_file(link)?;
+    }
+    if has_guard {
+        fs::remove_file(guard)?;
+    }
+    Ok(has_link || has_guard)
+}
+
+/// Returns whether an entry of a data directory outlasts a wipe on purpose, so that a restore must tolerate it.
+pub fn outlasts_wipe(name: &OsStr) -> bool {
+    name == DEFAULTS_FILE || name == RETIRED_FOLDER
 }

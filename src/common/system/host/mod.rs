@@ -10,6 +10,7 @@
 //! - [`log_queue`]: output that does not wait for a stalled log.
 //! - `memory_limit`: the memory of the host or cgroup.
 //! - [`owner`]: running as the owner of the data directory.
+//! - [`private_directory`]: directories that only their owner may enter.
 //! - [`process`]: what this process uses, and the space left on a disk.
 //! - [`procfs`]: the processes and sockets in `/proc`.
 //! - `program`: why a program cannot be started.
@@ -30,6 +31,7 @@ pub mod log_queue;
 pub mod logging;
 pub mod memory_limit;
 pub mod owner;
+pub mod private_directory;
 pub mod process;
 pub mod procfs;
 pub mod program;

@@ -14,7 +14,7 @@ use oxetcd_client::{Answer, Request};
 use oxetcd_lifecycle::backup::{self, Backup, Description, Summary, V3Summary};
 use oxetcd_lifecycle::bootstrap::RestoreInputs;
 use oxetcd_system::config::hostname;
-use oxetcd_system::config::layout::{ETCD_FOLDER, INNER_FOLDER, OWN_FOLDER, is_link_to};
+use oxetcd_system::config::layout::remove_stale_entries;
 use oxetcd_system::host::atomic_file;
 use oxetcd_system::host::{stderr, systemd};
 
@@ -319,15 +319,6 @@ fn refusal(response: &Answer) -> Exit {
     }
 }
 
-/// Removes the link that is left in a data directory after its folder `member` was deleted.
-pub(crate) fn remove_stale_link(data_dir: &Path) -> Result<(), Exit> {
-    let link = data_dir.join(OWN_FOLDER);
-    if is_link_to(&link, INNER_FOLDER) && !data_dir.join(ETCD_FOLDER).exists() {
-        std::fs::remove_file(&link).map_err(cannot_write(data_dir))?;
-    }
-    Ok(())
-}
-
 fn restore(format: Output, file: &Path, matches: &ArgMatches) -> Result<(), Exit> {
     let data_dir = args::read_path(matches, "data-dir");
     let given = args::text(matches, "name").map(String::from);
@@ -336,7 +327,7 @@ fn restore(format: Output, file: &Path, matches: &ArgMatches) -> Result<(), Exit
         .or_else(hostname)
         .filter(|name| !name.is_empty());
     let name = name.ok_or_else(|| Exit::usage("this host has no name: set --name"))?;
-    remove_stale_link(data_dir)?;
+    remove_stale_entries(data_dir).map_err(cannot_write(data_dir))?;
     let (text, json) = restore_as(file, (data_dir, data_dir), &name, matches, |path| {
         Ok((read(path, open(path)?)?, None))
     })?;

@@ -4,14 +4,12 @@ use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-use oxetcd_agent::backups::{BackupStatus, find_member_directory};
+use oxetcd_agent::backups::BackupStatus;
 use oxetcd_agent::hook::list_leftovers;
 use oxetcd_agent::hook::status::{self, Condition, HookStatus, Statuses};
 use oxetcd_fleet::report::rate_notice;
 use oxetcd_fleet::rollout::advice::format_command;
 use oxetcd_lifecycle::diagnosis::finding::{Finding, Level, finding};
-use oxetcd_system::config::layout::{INNER_FOLDER, LINK_TO_OUTER, is_link_to};
-use oxetcd_system::host::systemd;
 
 use super::rollouts::{HaltDetails, RolloutSurvey};
 use crate::hook::status::{list_idle_files, quote_output, read_existing};
@@ -50,11 +48,7 @@ pub(super) async fn diagnose(
         }
         Some((level, text, advice))
     });
-    let checks = [
-        ("hooks", checked),
-        ("backups", backups()),
-        ("backups", Ok(check_member_folder())),
-    ];
+    let checks = [("hooks", checked), ("backups", backups())];
     checks
         .into_iter()
         .filter_map(|(check, result)| match result {
@@ -105,24 +99,6 @@ fn diagnose_notices(state: &Path, hooks: &Statuses, hosts: &[Finding]) -> Vec<Fi
 
 /// The level, the finding and the advice of a check, or `None` if there is nothing to check.
 type Checked = Option<(Level, String, String)>;
-
-/// Warns if the keys are outside the folder `member`, where only the operator may end that.
-fn check_member_folder() -> Checked {
-    // Only the package's unit records its directory.
-    let recorded = find_member_directory().and_then(|own| Some(own.parent()?.to_owned()));
-    let configured = systemd::read_service_config(&[]).map(|config| config.data_root);
-    let mut roots = recorded.into_iter().chain(configured);
-    let root = roots.find(|root| is_link_to(&root.join(INNER_FOLDER), LINK_TO_OUTER))?;
-
-    let root = root.display();
-    let text = format!(
-        "a copy of {root}/member has no keys, because an earlier release has put them beside that folder"
-    );
-    let advice = format!(
-        "once no script deletes the folder member, stop etcd, and run: rm {root}/{INNER_FOLDER} && mv {root}/oxetcd {root}/member"
-    );
-    Some((Level::Warning, text, advice))
-}
 
 /// Returns the output of each failing hook, unless the findings about all `hosts` have it.
 fn quote_failures(state: &Path, hooks: &Statuses, hosts: &[Finding]) -> String {

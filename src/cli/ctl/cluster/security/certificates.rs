@@ -18,9 +18,8 @@ use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::pem::parse_x509_pem;
 
 use oxetcd_system::host::atomic_file::{self, Attributes, PRIVATE};
+use oxetcd_system::host::private_directory;
 use oxetcd_system::net::tls::{Connector, Trust};
-
-use crate::frame::private_directory;
 
 /// The name in the certificate of the CA. It must not change: renewed certificates name it as their issuer.
 const AUTHORITY: &str = "etcd CA";

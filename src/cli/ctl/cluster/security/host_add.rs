@@ -18,16 +18,16 @@ use oxetcd_base::cluster::join_token::P256Key;
 use oxetcd_base::util::user_file;
 use oxetcd_lifecycle::membership::enrolment::{HostList, Issued, ListedHost, NewClient};
 use oxetcd_system::host::atomic_file::{self, PRIVATE};
-use oxetcd_system::host::stderr;
 use oxetcd_system::host::systemd::{CREDENTIAL_STORE, read_service_config};
+use oxetcd_system::host::{private_directory, stderr};
 use oxetcd_system::net::managed::{HostKey, read_public_key};
 
 use super::certificates::{CA, CERTIFICATE, KEY};
 use super::replaced_keys::{self, ReplacedKey, is_key_of, is_revoked};
 use super::{auth, browser, host_api};
 use crate::Exit;
+use crate::frame::args;
 use crate::frame::session::Session;
-use crate::frame::{args, private_directory};
 
 const CLIENT_ERRORS: Range<u16> = 400..500;
 

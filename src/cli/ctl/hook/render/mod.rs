@@ -13,12 +13,13 @@ use serde_json::json;
 use oxetcd_agent::hook::{CheckoutHook, SecretTemplates, Shutdown};
 use oxetcd_fleet::report::is_valid_name;
 use oxetcd_hookfile::offline::{OfflineHost, render_offline};
+use oxetcd_system::host::private_directory;
 
 use self::site::{Hooks, SiteKeys};
 use crate::frame::hook_directories::find_hook_directory;
 use crate::frame::terminal::diff::to_safe_line;
 use crate::frame::terminal::log::print_line;
-use crate::frame::{args, private_directory, session};
+use crate::frame::{args, session};
 use crate::{Exit, GlobalOptions};
 
 const HELP: &str = "\

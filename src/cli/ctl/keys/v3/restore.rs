@@ -14,15 +14,15 @@ use oxetcd_lifecycle::backup::Backup;
 use oxetcd_lifecycle::bootstrap::{RestoreInputs, stage_restore};
 use oxetcd_lifecycle::upstream::etcd3;
 use oxetcd_system::config::is_same_place;
-use oxetcd_system::config::layout::OWN_FOLDER;
+use oxetcd_system::config::layout::{OWN_FOLDER, outlasts_wipe, remove_stale_entries};
 use oxetcd_system::config::values::initial_cluster::split_members;
 use oxetcd_system::config::values::urls::parse_peer_url;
-use oxetcd_system::host::{LOST_AND_FOUND, stderr, systemd};
+use oxetcd_system::host::{LOST_AND_FOUND, private_directory, stderr, systemd};
 
 use crate::Exit;
 use crate::cluster::backup::{expired, snapshot};
+use crate::frame::args;
 use crate::frame::client_config::{parse_endpoint, split};
-use crate::frame::{args, private_directory};
 
 /// The defaults of `--name` and `--initial-advertise-peer-urls`, which also make up that of `--initial-cluster`.
 const DEFAULT_NAME: &str = "default";
@@ -50,9 +50,10 @@ pub(super) fn restore(file: &Path, matches: &ArgMatches) -> Result<(), Exit> {
     let data_dir = given.unwrap_or_else(|| format!("{name}.etcd").into());
     // Use etcd's layout, because its runbooks expect a folder `member`, and one of our files has that name.
     let own = data_dir.join(OWN_FOLDER);
-    snapshot::remove_stale_link(&data_dir)?;
-    let mut entries = fs::read_dir(&data_dir).into_iter().flatten().flatten();
-    if entries.any(|entry| entry.file_name() != LOST_AND_FOUND) {
+    remove_stale_entries(&data_dir).map_err(snapshot::cannot_write(&data_dir))?;
+    let entries = fs::read_dir(&data_dir).into_iter().flatten().flatten();
+    let mut names = entries.map(|entry| entry.file_name());
+    if names.any(|name| name != LOST_AND_FOUND && !outlasts_wipe(&name)) {
         let shown = data_dir.display();
         return Err(Exit::usage(format!(
             "data-dir \"{shown}\" not empty: move all of it away, or choose another"

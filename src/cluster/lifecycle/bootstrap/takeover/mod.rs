@@ -29,6 +29,7 @@ use oxetcd_system::host::{Failure, systemd};
 use self::election::{Founder, Phase, State, Step, decide};
 pub use self::forecast::Forecast;
 use self::record::Record;
+pub(super) use self::record::retire_record;
 use self::survey::{Survey, list_addresses, name_member};
 use super::found::found_from_etcd;
 use super::join::{JoinAttempt, try_to_join};

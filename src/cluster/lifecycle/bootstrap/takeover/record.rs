@@ -1,14 +1,18 @@
 //! The file in which a host records its part in a takeover: one line of JSON.
 
-use std::path::Path;
+use std::io;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
 use oxetcd_replication::wal::RealDisk;
-use oxetcd_replication::wal::data_dir::notes::{TAKEOVER_FILE, save_takeover};
+use oxetcd_replication::wal::data_dir::notes::{
+    TAKEOVER_FILE, TAKEOVER_FILE_RETIRED, save_takeover,
+};
 use oxetcd_system::host::Failure;
 
 use super::election::State;
+use crate::bootstrap::folders::rename;
 
 /// The number of this format.
 const FORMAT: u32 = 1;
@@ -34,18 +38,17 @@ impl Record {
 
     /// Reads the file of a data directory; none if there is none.
     pub(super) fn load(directory: &Path) -> Result<Option<Self>, Failure> {
-        let path = directory.join(TAKEOVER_FILE);
+        // There is none also if the directory cannot be used, which opening it explains.
+        let Some(path) = list_files(directory).next() else {
+            return Ok(None);
+        };
         let failed = |why: &dyn std::fmt::Display| {
             Failure::Directory(format!(
                 "cannot read {}: {why}. If this member has served clients since the switch from etcd, remove that file",
                 path.display()
             ))
         };
-        let json = match std::fs::read(&path) {
-            // Also if the directory cannot be used, which opening it explains.
-            Err(_) if !path.exists() => return Ok(None),
-            read => read.map_err(|error| failed(&error))?,
-        };
+        let json = std::fs::read(&path).map_err(|error| failed(&error))?;
         let record: Self = serde_json::from_slice(&json).map_err(|error| failed(&error))?;
         if record.format != FORMAT {
             return Err(failed(&"a later release has written it"));
@@ -60,13 +63,28 @@ impl Record {
     }
 
     pub(super) fn remove(directory: &Path) -> Result<(), Failure> {
-        let path = directory.join(TAKEOVER_FILE);
-        if !path.exists() {
-            return Ok(());
+        for path in list_files(directory).rev() {
+            let removed = std::fs::remove_file(&path);
+            removed.map_err(|error| format!("cannot remove {}: {error}", path.display()))?;
         }
-        let removed = std::fs::remove_file(&path);
-        Ok(removed.map_err(|error| format!("cannot remove {}: {error}", path.display()))?)
+        Ok(())
     }
+}
+
+/// Gives the record a name that 0.9.0 does not know. With a record, that release would read the guard as etcd's folder `snap`,
+/// fail, and advise deleting `member`.
+pub(in crate::bootstrap) fn retire_record(directory: &Path) -> io::Result<()> {
+    let path = directory.join(TAKEOVER_FILE);
+    if !path.exists() {
+        return Ok(());
+    }
+    rename(&path, &directory.join(TAKEOVER_FILE_RETIRED))
+}
+
+/// Lists the records in a data directory, the newest first.
+fn list_files(directory: &Path) -> impl DoubleEndedIterator<Item = PathBuf> {
+    let paths = [TAKEOVER_FILE, TAKEOVER_FILE_RETIRED].map(|name| directory.join(name));
+    paths.into_iter().filter(|path| path.exists())
 }
 
 #[cfg(test)]

@@ -5,14 +5,13 @@
 //! 3. The original snapshots follow, and the converted files move into place. After a crash this continues.
 //! 4. `upgrade.partial/`, now a data directory of the old release, becomes `before-upgrade/`.
 
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use oxetcd_replication::wal::RealDisk;
 use oxetcd_replication::wal::data_dir::{MIGRATION_FOLDER, ORIGINAL_FOLDER};
-use oxetcd_system::host::Failure;
+use oxetcd_system::host::{Failure, private_directory};
 
 /// The converted files. The log is last, so that no release finds a log beside the wrong snapshots.
 const CONVERTED: [&str; 6] = ["snap", "key", "key.copy", "member.copy", "members", "wal"];
@@ -31,7 +30,7 @@ pub(super) fn commit(
     let new = work.join("new");
     let stage = || -> Result<(), Box<dyn std::error::Error>> {
         remove_folder(&work)?;
-        DirBuilder::new().recursive(true).mode(0o700).create(&new)?;
+        private_directory::create(&new)?;
         write(&RealDisk::new(&new))?;
         // Both releases have the same member file.
         move_entry("member", &new, &work)?;

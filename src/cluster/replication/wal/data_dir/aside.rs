@@ -12,6 +12,8 @@ use std::path::{Path, PathBuf};
 
 use tracing::warn;
 
+use oxetcd_system::host::private_directory;
+
 use super::copy;
 use crate::wal::error::StorageError;
 use crate::wal::identity::credentials::{KEY_FILE, KEY_FILE_COPY};
@@ -173,7 +175,7 @@ fn move_path(from: &Path, to: &Path) -> io::Result<()> {
         renamed => return renamed,
     }
 
-    DirBuilder::new().recursive(true).mode(0o700).create(to)?;
+    private_directory::create(to)?;
     // List the folder first, because reading it while it changes may skip entries.
     for entry in fs::read_dir(from)?.collect::<io::Result<Vec<_>>>()? {
         move_path(&entry.path(), &to.join(entry.file_name()))?;

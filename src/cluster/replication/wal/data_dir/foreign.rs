@@ -4,11 +4,14 @@ use std::fs::{self, File};
 use std::io::Read;
 use std::path::Path;
 
+use oxetcd_system::config::layout::{INNER_GUARD, is_guard};
 use oxetcd_system::host::LOST_AND_FOUND;
 
 use super::aside::is_aside;
 use super::lock::LOCK_FILE;
-use super::notes::{ENROLMENT_FILE, NOTE_FILES, TAKEOVER_FILE, TAKEOVER_FILE_NEXT};
+use super::notes::{
+    ENROLMENT_FILE, NOTE_FILES, TAKEOVER_FILE, TAKEOVER_FILE_NEXT, TAKEOVER_FILE_RETIRED,
+};
 use crate::wal::disk::reserve::RESERVE_FILE;
 use crate::wal::error::StorageError;
 use crate::wal::identity::credentials::{KEY_FILE, KEY_FILE_COPY, KEY_FILE_NEXT};
@@ -32,8 +35,7 @@ pub(crate) fn check(path: &Path, names: &[String]) -> Result<(), StorageError> {
     };
     let export = "'etcdctl export --data-dir' reads their keys";
     let has = |name: &str| names.iter().any(|there| there == name);
-    // That link keeps etcd from starting on a folder `member` of ours.
-    if path.join(MEMBER_FILE).join(snapshot::FOLDER).is_symlink() {
+    if is_guard(&path.join(INNER_GUARD)) {
         return foreign("the data of a member (member/)".to_owned());
     }
     if path.join(MEMBER_FILE).is_dir() {
@@ -95,6 +97,7 @@ fn is_own(name: &str) -> bool {
         RESERVE_FILE,
         TAKEOVER_FILE,
         TAKEOVER_FILE_NEXT,
+        TAKEOVER_FILE_RETIRED,
         segment::FOLDER,
         snapshot::FOLDER,
         super::MIGRATION_FOLDER,

@@ -28,14 +28,14 @@ pub(super) mod owner;
 mod parts;
 mod random;
 
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use oxetcd_base::cluster::secret::Secret;
 use oxetcd_base::cluster::{AdmissionChain, ClusterId, MemberId, PublicKey};
 use oxetcd_base::util::file_lock::FileLock;
+use oxetcd_system::host::private_directory;
 
 use super::disk::Disk;
 use super::disk::real_disk::RealDisk;
@@ -523,10 +523,7 @@ fn create(path: &Path) -> Result<(), StorageError> {
         Err(error) => return Err(StorageError::system(path, path, "open", error)),
     }
     let above = nearest(path);
-    DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(path)
+    private_directory::create(path)
         .and_then(|()| sync_names(path, &above))
         .map_err(|error| {
             if error.kind() != io::ErrorKind::PermissionDenied {

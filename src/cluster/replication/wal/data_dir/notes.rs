@@ -106,6 +106,9 @@ pub fn save_statuses<D: Disk>(disk: &D, bytes: &[u8]) -> Result<(), StorageError
 pub const TAKEOVER_FILE: &str = "takeover";
 pub(super) const TAKEOVER_FILE_NEXT: &str = "takeover.tmp";
 
+/// The name of that record once a guard has taken the place of etcd's files.
+pub const TAKEOVER_FILE_RETIRED: &str = "takeover.retired";
+
 /// Replaces the record of a takeover durably.
 pub fn save_takeover<D: Disk>(disk: &D, bytes: &[u8]) -> Result<(), StorageError> {
     let replaced = replace(disk, TAKEOVER_FILE, TAKEOVER_FILE_NEXT, bytes);

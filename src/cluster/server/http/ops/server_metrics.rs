@@ -50,6 +50,8 @@ pub struct ServerMetrics {
     pub quota_bytes: Option<u64>,
     /// The data directory.
     pub data_dir: PathBuf,
+    /// Whether its files are outside the folder `member`, where the scripts for etcd expect them.
+    pub has_keys_outside: bool,
     /// When the process started.
     pub started: Timestamp,
     /// The number of members that a static list promises; 0 without such a list.
@@ -92,6 +94,10 @@ impl ServerMetrics {
         sample.set_fraction("oxetcd_clock_timestamp_seconds", now);
         let started = self.started.as_duration().as_secs_f64();
         sample.set_fraction("process_start_time_seconds", started);
+        sample.set(
+            "oxetcd_keys_outside_member_folder",
+            self.has_keys_outside.into(),
+        );
         self.requests.sample(sample);
         for (port, budget) in &self.budgets {
             for (name, resource) in RESOURCES {

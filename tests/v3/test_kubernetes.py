@@ -12,7 +12,7 @@ import yaml
 from fixture.kube_apiserver import KubeApiServer, KubeClient, KubeRefusal, get_version, to_config_map, to_path
 from fixture.manual import Failure, guide_block
 from fixture.namespaces import NamespaceHost, enter_private_network
-from fixture.processes import TIMEOUT, kill_tree, wait_for
+from fixture.processes import TIMEOUT, kill_tree, run, wait_for
 
 SERVICE = "set -a; . /etc/default/etcd; exec setpriv --reuid etcd --regid etcd --clear-groups --pdeathsig KILL etcd"
 # Lists and watches of the first are served from the API server's cache, those of the second by the members.
@@ -42,9 +42,9 @@ class EtcdHost(NamespaceHost):
 class ControlHost(NamespaceHost):
     """A control-plane host."""
 
-    def follow(self, name, setup=""):
+    def follow(self, name, setup="", replacements=None):
         setup = f"{guide_block('kubernetes/client').text()}\n{setup}"
-        return guide_block(name).run([*self.enter, "bash"], setup, timeout=TIMEOUT)
+        return guide_block(name, replacements).run([*self.enter, "bash"], setup, timeout=TIMEOUT)
 
     def is_cluster_healthy(self):
         with contextlib.suppress(Failure):
@@ -76,6 +76,12 @@ def tools(pytestconfig):
     return folder
 
 
+@pytest.fixture(scope="module")
+def release(tools) -> str:
+    """The version of Kubernetes, such as `v1.34.3`. kubeadm refuses a configuration for a much older one."""
+    return run(tools / "kubeadm", "version", "--output=short").strip()
+
+
 @pytest.fixture(scope="module", autouse=True)
 def network():
     with enter_private_network("10.0.0.10"):
@@ -100,8 +106,8 @@ def members(shared_processes, programs, control):
 
 
 @pytest.fixture(scope="module")
-def server(tools, control, members):
-    control.follow("kubernetes/kubeadm")
+def server(tools, release, control, members):
+    control.follow("kubernetes/kubeadm", replacements={"v1.34.3": release})
     options = f"--watch-cache-sizes={UNCACHED}#0", "--event-ttl=4s", "--etcd-compaction-interval=0"
     return control.start_api_server(tools, "kubeadm.yaml", 6443, *options)
 
@@ -131,6 +137,13 @@ def list_items(server, path):
     with contextlib.suppress(KubeRefusal):
         return server.call("GET", path)["items"]
     return None
+
+
+def read_counter(server: KubeApiServer, pattern: str) -> int:
+    """Return the sum of the API server's metrics whose name and labels match `pattern`."""
+    with KubeClient(server) as client:
+        metrics = client.send("GET", "/metrics").read().decode()
+    return sum(map(int, re.findall(rf"{pattern} (\d+)", metrics)))
 
 
 def take_events(events, count):
@@ -164,6 +177,23 @@ def test_pages_show_the_objects_as_of_the_first_page(server, namespace, resource
     assert [page["metadata"].get("remainingItemCount") for page in pages] == [3, 1, None]
 
 
+def test_long_lists_are_streamed(server, namespace, release):
+    if int(release.split(".")[1]) < 37:
+        pytest.skip("the API server calls RangeStream only since Kubernetes 1.37")
+
+    # Each object needs a chunk of its own.
+    path, value = to_path(namespace, resource=UNCACHED), OLD * 10_000
+    created = [server.call("POST", path, to_config_map(name, value)) for name in "abcde"]
+    streamed = f'storage_list_duration_seconds_count{{.*resource="{UNCACHED}",streamed="true"}}'
+    before = read_counter(server, streamed)
+
+    whole, page = server.call("GET", path), server.call("GET", f"{path}?limit=3")
+    expected = [(get_version(item), value) for item in created]
+    assert [(get_version(item), item["data"]["value"]) for item in whole["items"]] == expected
+    assert (page["items"], page["metadata"]["remainingItemCount"]) == (whole["items"][:3], 2)
+    assert read_counter(server, streamed) >= before + 2
+
+
 @pytest.mark.parametrize("resource", RESOURCES)
 def test_a_watch_gets_past_and_new_changes_in_order(server, namespace, resource):
     path = to_path(namespace, resource=resource)
@@ -183,10 +213,7 @@ def test_the_cache_serves_consistent_lists(server, namespace):
     def list_and_count():
         other = server.call("POST", to_path(namespace, resource=UNCACHED), {"metadata": {"generateName": "a"}})
         assert get_version(server.call("GET", to_path(namespace))) >= get_version(other)
-        with KubeClient(server) as client:
-            metrics = client.send("GET", "/metrics").read().decode()
-        pattern = rf'consistent_read_total{{fallback="false",.*resource="{CACHED}",success="true"}} (\d+)'
-        return sum(map(int, re.findall(pattern, metrics)))
+        return read_counter(server, f'consistent_read_total{{fallback="false",.*resource="{CACHED}",success="true"}}')
 
     # On a slow machine, a list falls back on the members.
     before = list_and_count()
@@ -241,13 +268,13 @@ def test_a_running_api_server_follows_a_restore_on_three_hosts(server, namespace
 
 
 @pytest.fixture(scope="module")
-def stacked(shared_processes, programs, tools):
+def stacked(shared_processes, programs, tools, release):
     """A control-plane host with one member, which has the certificates and the command of kubeadm's static pod."""
     host = ControlHost(shared_processes, programs, "stacked")
     common = {"apiVersion": "kubeadm.k8s.io/v1beta4"}
     (shared_processes.folder / "stacked.yaml").write_text(yaml.safe_dump_all([
         {**common, "kind": "InitConfiguration", "localAPIEndpoint": {"advertiseAddress": "10.0.0.10"}},
-        {**common, "kind": "ClusterConfiguration", "kubernetesVersion": "v1.34.3"},
+        {**common, "kind": "ClusterConfiguration", "kubernetesVersion": release},
     ]))
     host.run("rmdir", "/var/lib/etcd")
     certificates = [("certs", name) for name in ("etcd-ca", "etcd-server", "etcd-peer", "apiserver-etcd-client")]

@@ -163,3 +163,21 @@ def test_a_service_gets_its_first_files_although_the_command_fails_until_it_runs
 
     (host.folder / "running").touch()
     host.wait_for("up to date", "one")
+
+
+def test_a_restart_during_the_first_rollback_does_not_leave_the_service_without_files(programs, processes):
+    member = Fleet(programs, processes, 1).members[0].start().wait_until_served()
+    host = HookHost(programs, processes, "n1", f"unix://{member.socket}")
+    host.put("one")
+    hold = host.flag("hold")
+    command = "test -e app.conf || { touch rolls-back; while test -e hold; do sleep 0.1; done; }; test -e running"
+    host.configure(command=command, on_failure=None).start()
+
+    wait_for((host.folder / "rolls-back").exists, "the rollback runs the command")
+    host.kill()
+    hold.unlink()
+    host.start()
+
+    wait_for(lambda: host.read() == "one", "the hook writes the file again")
+    host.flag("running")
+    host.wait_for("up to date", "one")

@@ -359,6 +359,8 @@ impl Deployer {
                     .rolled_back(result.map_err(|fault| fault.reason), now);
                 if is_removal_futile {
                     self.first_run.is_removal_futile = true;
+                    // The attempt may have preceded a restart, which forgets its plan to retry.
+                    self.machine.retry_rolled_back(true);
                     self.update_target();
                 }
                 self.repair.is_unchecked = true;

@@ -5,7 +5,8 @@ import shutil
 
 import pytest
 from fixture.fleet import Fleet, Host, request
-from fixture.hooks import HookHost
+from fixture.hook_group import HookGroup
+from fixture.hooks import COMMAND, HookHost
 from fixture.processes import TIMEOUT, wait_for
 from test_records import call, drain, list_records, post_step, take_step
 
@@ -139,3 +140,23 @@ def test_a_client_gets_its_files_and_stops_nobody(programs, processes, settings)
     host.put("bad")
     host.wait_for("rolled back", "two")
     client.start().wait_for("halted", "two", "failed on n1")
+
+
+def test_a_client_with_a_hook_file_obeys_the_halt_of_the_same_hook_from_a_key(programs, processes):
+    group = HookGroup(programs, processes, "v2")
+    hook = json.loads(group.to_hook()) | {"command": COMMAND, "templates": [group.to_template("")]}
+    group.change(json.dumps(hook), "one")
+    files = group.fleet.add_client("grafana", "worker")
+    client = HookHost(programs, processes, "grafana", f"https://127.0.0.1:{group.member.port}")
+    client.etcdctl += [f"--{kind}-file={files}/etcd.{kind}" for kind in ("ca", "cert", "key")]
+    client.configure(rollout={"at-once": 1}).start().wait_until_settled("one")
+    client.kill()
+
+    group.member.ctl("set", "/config/app/value", "bad")
+    wait_for(lambda: "halted" in json.dumps(list_records(group.member)), "the rollout halts")
+    group.member.ctl("set", "/unrelated", "1")
+    client.start().wait_for("halted", "one", "failed on w1")
+
+    group.member.ctl("set", "/config/app/value", "two")
+    client.wait_until_settled("two")
+    assert client.count("begins", "bad") == 0

@@ -111,8 +111,17 @@ impl FleetRecords {
 
     /// Returns the halt, if any, that forbids `host` to apply the key values in `view`. Used for
     /// hooks on clients, such as CI machines, which take no turns but must still obey a halt.
-    pub fn find_halt(&self, group: &Group, host: &str, view: &View) -> Option<Obstacle> {
-        self.state().rollouts.get(group)?.find_halt(host, view)
+    pub fn find_halt(
+        &self,
+        group: &Group,
+        host: &str,
+        keys: &[String],
+        view: &View,
+    ) -> Option<Obstacle> {
+        self.state()
+            .rollouts
+            .get(group)?
+            .find_halt(host, keys, view)
     }
 
     pub fn find_halting_host(&self, group: &Group) -> Option<&str> {

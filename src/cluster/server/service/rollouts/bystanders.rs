@@ -71,12 +71,13 @@ impl Bystanders {
             client.hooks.remove(&group);
         }
 
+        let keys = request.hook.as_ref().map_or(&[][..], |hook| &hook.keys);
         if let RolloutStep::Ask {
             view,
             is_retry: false,
             ..
         } = &request.step
-            && let Some(halt) = store.records().find_halt(&group, &host, view)
+            && let Some(halt) = store.records().find_halt(&group, &host, keys, view)
         {
             return Ok(Response::new(client.revision, Verdict::Wait(halt)));
         }

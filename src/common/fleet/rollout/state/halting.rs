@@ -9,12 +9,14 @@ use crate::rollout::state::{
 use crate::rollout::{ListedHalt, Obstacle, Phase, View};
 
 impl Rollout {
-    /// Returns the halt, if any, that forbids `host` to apply the key values in `view`. This is for
-    /// clients that are not registered in the rollout, such as CI. For a registered host, use
-    /// [`Self::find_prohibition`], which exempts the host from a halt in more cases.
-    pub fn find_halt(&self, host: &str, view: &View) -> Option<Obstacle> {
+    /// Returns the halt, if any, that forbids `host` to apply the key values in `view`. Its hook watches
+    /// the further `keys`.
+    ///
+    /// This is for clients that are not registered in the rollout, such as CI. For a registered host,
+    /// use [`Self::find_prohibition`], which exempts the host from a halt in more cases.
+    pub fn find_halt(&self, host: &str, keys: &[String], view: &View) -> Option<Obstacle> {
         self.halts()
-            .find(|halt| halt.forbids(host, view))
+            .find(|halt| halt.forbids(host, view) || self.has_other_keys(halt, host, keys))
             .map(to_obstacle)
     }
 
@@ -38,9 +40,9 @@ impl Rollout {
         // of halted ones.
         if request.is_retry
             && participant.has_failed_repair()
-            && let Some(halt) = self.find_halt(host, wanted)
+            && let Some(halt) = self.halts().find(|halt| halt.forbids(host, wanted))
         {
-            return Some(halt);
+            return Some(to_obstacle(halt));
         }
 
         // A host is released if an operator has told the rollout to continue without it. A hook
@@ -59,7 +61,7 @@ impl Rollout {
                 && wanted.has_values_of(&halt.view);
             !has_other_file
                 && !needs_recovery
-                && (halt.forbids(host, wanted) || self.has_other_keys(halt, host, hook))
+                && (halt.forbids(host, wanted) || self.has_other_keys(halt, host, &hook.keys))
         };
         if let Some(halt) = self.halts().find(binds)
             && !self.wants_fleet_values(participant)
@@ -136,7 +138,7 @@ impl Rollout {
         };
 
         let is_comparable = self.find_recursive_mismatch(host, hook, view).is_none()
-            && !self.has_other_keys(&halt, host, hook);
+            && !self.has_other_keys(&halt, host, &hook.keys);
         if is_comparable {
             halt.note_version(view);
             self.halt(halt);
@@ -407,13 +409,13 @@ impl Rollout {
     ///
     /// A halt stores only a digest of the failed host's keys. The digest cannot show whether a
     /// different set of keys contains the bad value, so `host` is blocked as a precaution.
-    fn has_other_keys(&self, halt: &Halt, host: &str, hook: &HookSettings) -> bool {
+    fn has_other_keys(&self, halt: &Halt, host: &str, keys: &[String]) -> bool {
         // Stop blocking `host` once the bad values are replaced. Also stop if the failed host has
         // left the rollout, because then there might be no host left to report a fix.
         let can_be_ended = halt.fixed_at.is_none()
             && halt.host != host
             && self.participants.contains_key(&halt.host);
-        can_be_ended && halt.hook.keys != hook.keys
+        can_be_ended && halt.hook.keys != keys
     }
 
     /// Returns another host whose hook sees more keys than `hook`, because only the other hook sets

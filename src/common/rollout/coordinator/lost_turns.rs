@@ -109,13 +109,14 @@ fn may_be_cause(rollout: &Rollout, holder: &Participant) -> bool {
     !has_passed || earlier.is_some_and(|earlier| earlier.has_values_of(view))
 }
 
-/// Records which hosts are voters, and ends their wait once all of them are live.
+/// Records which hosts are voters and whether one is silent, and ends their wait once all of them are live.
 fn note_voters(state: &mut FleetState, evidence: &Evidence<'_>) {
     // Leave unused records as they are, which keeps them out of snapshots.
     if !state.rollouts.is_empty() {
         // A member is removed before it is forgotten, and its turn is still that of a voter.
         let holders = state.voters.iter().filter(|voter| state.has_turn(voter));
         state.voters = BTreeSet::from_iter(evidence.observed.voters.iter().chain(holders).cloned());
+        state.silent_voter = find_missing_voter(evidence, None);
     }
 
     if let Some(missing) = state.missing_voter.take() {

@@ -477,6 +477,20 @@ fn other_hosts_wait_until_the_chosen_one_has_passed_or_is_silent() {
 }
 
 #[test]
+fn a_chosen_voter_goes_first_even_while_another_voter_is_down() {
+    let mut site = Site::with_shop();
+    site.voters.extend(["a", "down"].map(String::from));
+    site.move_shop("a b c", Some("a"));
+    let request = ask(2.to_view(), Condition::Working);
+
+    assert_eq!(
+        site.send_for_shop("b", request.clone()),
+        "a was chosen to try this change first"
+    );
+    assert_eq!(site.send_for_shop("a", request), "ok");
+}
+
+#[test]
 fn a_new_leader_waits_for_a_sites_host_before_it_counts_as_silent() {
     for has_site in [true, false] {
         let mut site = Site::new("");

@@ -259,6 +259,37 @@ fn while_a_voter_is_down_a_worker_tries_a_change_first() {
 }
 
 #[test]
+fn a_worker_goes_first_even_if_the_silent_voter_has_no_hook() {
+    let mut site = reporting("m1 m2 w1");
+    site.voters.extend([String::from("m3")]);
+    site.wait(1);
+
+    assert_ne!(site.ask("m1/wide", 2), "ok");
+    site.update("w1/wide", 2);
+    assert_eq!(site.ask("m1/wide", 2), "ok");
+}
+
+#[test]
+fn a_voter_does_not_pass_a_waiting_worker_while_another_voter_is_down() {
+    let mut site = reporting("m1 m2 m3 w1");
+    site.pass("w1/other", 1);
+    site.switch_off("m3");
+    site.wait(1);
+    assert_eq!(site.ask("w1/other", 2), "ok");
+    assert_ne!(site.ask("w1/wide", 2), "ok");
+
+    site.is_overdue = true;
+    assert_eq!(
+        site.ask("m1/wide", 2),
+        "the worker w1 tries this change first, because the voter m3 is down"
+    );
+
+    site.switch_off("w1");
+    site.wait(1);
+    assert_eq!(site.ask("m1/wide", 2), "ok");
+}
+
+#[test]
 fn the_assumed_turn_of_a_dead_host_ends_after_a_restore_and_halts_nothing() {
     let mut site = reporting("a b");
     site.reports.remove("a");

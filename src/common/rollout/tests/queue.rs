@@ -185,6 +185,17 @@ fn a_service_that_a_first_run_has_broken_is_repaired_before_another_goes_out() {
 }
 
 #[test]
+fn the_host_on_which_a_new_hook_has_failed_tries_the_next_values_first() {
+    let mut site = Site::new("");
+    site.facts.has_never_passed = true;
+    site.fail("a/web", 2, Phase::Failed);
+
+    assert_eq!(site.ask("b/web", 3), "a goes first");
+    site.update("a/web", 3);
+    assert_eq!(site.ask("b/web", 3), "ok");
+}
+
+#[test]
 fn a_faulty_new_host_stops_going_first_once_another_runs_the_state() {
     let mut site = Site::new("a/web b/web");
     site.facts.has_never_passed = true;

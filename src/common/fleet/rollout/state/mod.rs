@@ -65,6 +65,9 @@ pub struct FleetState {
     /// The names of the cluster's voters.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub voters: BTreeSet<String>,
+    /// A voter that is not live.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub silent_voter: Option<String>,
     /// A voter that is not live, if a turn has ended with its host since all voters were last live.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub missing_voter: Option<String>,
@@ -86,6 +89,7 @@ impl Default for FleetState {
             is_migrating: false,
             last_change: 0,
             voters: BTreeSet::new(),
+            silent_voter: None,
             missing_voter: None,
             changes: OrdMap::new(),
             rollouts: OrdMap::new(),

@@ -191,7 +191,8 @@ impl Queue<'_> {
             // These blockers clear when `host` finishes its turn or returns to service, so they are
             // stuck only if `host` is making no progress. The turn of a silent host ends by itself.
             Blocker::Obstacle(Obstacle::Busy { host, .. } | Obstacle::Out { host, .. })
-            | Blocker::Canary { host } => {
+            | Blocker::Canary { host }
+            | Blocker::WorkerFirst { host, .. } => {
                 let has_expiring_turn = self.state.is_silent(host) && self.state.has_turn(host);
                 !has_expiring_turn && !self.is_progressing(host)
             }
@@ -310,7 +311,9 @@ fn describe_consequence(blocker: &Blocker) -> Option<String> {
         Blocker::LostService { host, .. } => {
             Some(format!("spreads a change that may have broken {host}"))
         }
-        Blocker::MissingVoter { .. } => Some(String::from("may cost the cluster's quorum")),
+        Blocker::MissingVoter { .. } | Blocker::WorkerFirst { .. } => {
+            Some(String::from("may cost the cluster's quorum"))
+        }
         Blocker::Replica { host, .. } => Some(format!("restarts the primary before {host}")),
         Blocker::HasPrimary { service, .. } => Some(format!(
             "withdraws the primary of {service} without a failover"

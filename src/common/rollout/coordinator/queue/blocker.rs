@@ -54,6 +54,11 @@ pub(super) enum Blocker {
     MissingVoter {
         host: String,
     },
+    /// The waiting host is a voter, `voter` is not live, and the worker `host` has yet to try the change.
+    WorkerFirst {
+        host: String,
+        voter: String,
+    },
     /// The waiting host is in its turn, and `host` is running `before-start`.
     BeforeStart {
         host: String,
@@ -127,6 +132,7 @@ impl Blocker {
             Self::LastInstance { host, .. }
             | Self::Canary { host }
             | Self::MissingVoter { host }
+            | Self::WorkerFirst { host, .. }
             | Self::BeforeStart { host }
             | Self::ChosenFirst { host }
             | Self::Replica { host, .. }
@@ -170,6 +176,7 @@ impl Blocker {
             Self::UnknownRedundancy { .. } => "unknown-redundancy",
             Self::Canary { .. } => "canary",
             Self::MissingVoter { .. } => "missing-voter",
+            Self::WorkerFirst { .. } => "worker-first",
             Self::BeforeStart { .. } => ListedBlocker::BEFORE_START,
             Self::ChosenFirst { .. } => "chosen-first",
             Self::Replica { .. } => "primary-last",
@@ -287,6 +294,10 @@ impl fmt::Display for Blocker {
             Self::MissingVoter { host } => write!(
                 f,
                 "a host was lost during its turn, so members wait until the voter {host} is back or replaced"
+            ),
+            Self::WorkerFirst { host, voter } => write!(
+                f,
+                "the worker {host} tries this change first, because the voter {voter} is down"
             ),
             Self::BeforeStart { host } => write!(f, "{host} is running before-start"),
             Self::Canary { host } => write!(

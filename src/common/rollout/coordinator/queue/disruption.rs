@@ -265,6 +265,17 @@ impl<'a> Waiter<'a> {
         self.planned.participant().is_some_and(Participant::is_idle)
     }
 
+    /// Returns whether the host is out of service until it has had this turn.
+    pub(super) fn is_out(&self) -> bool {
+        let is_catching_up =
+            |participant: &Participant| participant.priority == Priority::CatchingUp;
+        self.rank == Rank::Down
+            || self.planned.is_repair
+            || self.planned.has_turn()
+            || self.planned.is_broken()
+            || self.planned.participant().is_some_and(is_catching_up)
+    }
+
     /// Returns whether granting the request would take an additional host out of service.
     pub(super) fn needs_capacity(&self) -> bool {
         !self.is_idle() && !self.planned.has_turn()

@@ -2,26 +2,26 @@
 
 use oxetcd_fleet::hook_source::{SOURCE_NAME, to_hook_name};
 use oxetcd_fleet::rollout::Group;
-use oxetcd_fleet::rollout::state::{FleetState, Priority};
+use oxetcd_fleet::rollout::state::FleetState;
 
 use super::blocker::Blocker;
-use super::disruption::{Rank, Waiter};
+use super::disruption::Waiter;
 
 /// Returns a blocker if `waiter` asks for a change that another host must try first.
 pub(super) fn check(state: &FleetState, waiter: &Waiter<'_>) -> Option<Blocker> {
-    let hook = waiter.planned.hook?;
-    let participant = hook.participant;
-    let wanted = participant.wanted()?;
-
     // Let a host go that is out of service, because the chosen host may be waiting for its return.
-    let is_out = waiter.rank == Rank::Down
-        || waiter.planned.is_repair
-        || participant.has_turn()
-        || participant.is_broken()
-        || participant.priority == Priority::CatchingUp;
-    if is_out || waiter.is_overridden {
+    if waiter.is_out() || waiter.is_overridden {
         return None;
     }
+
+    let host = find_chosen(state, waiter)?;
+    (host != waiter.planned.host).then(|| Blocker::ChosenFirst { host: host.clone() })
+}
+
+/// Returns the host that was chosen for the change that `waiter` asks for, until that host has passed.
+pub(super) fn find_chosen<'a>(state: &'a FleetState, waiter: &Waiter<'_>) -> Option<&'a String> {
+    let hook = waiter.planned.hook?;
+    let wanted = hook.participant.wanted()?;
 
     // A new hook has no rollout until a host has loaded it, so the change awaits that load instead.
     let is_awaited = |group: &Group| {
@@ -35,8 +35,5 @@ pub(super) fn check(state: &FleetState, waiter: &Waiter<'_>) -> Option<Blocker> 
         .filter(|(_, change)| change.awaiting_first.iter().any(is_awaited))
         .last()?;
     let host = change.first.as_ref()?;
-    if host == waiter.planned.host || !change.has_values_at(wanted.index) {
-        return None;
-    }
-    Some(Blocker::ChosenFirst { host: host.clone() })
+    change.has_values_at(wanted.index).then_some(host)
 }

@@ -444,7 +444,7 @@ impl<'a> Queue<'a> {
         let awaits_canary = waiter.rank == Rank::Faulty
             && !rollout.is_known_good(wanted)
             && !rollout.has_started(participant, wanted);
-        let awaits_worker = voters::awaits_worker(self.state, &waiter.planned);
+        let awaits_worker = voters::find_silent_voter(self.state, waiter).is_some();
         let goes_first = |host: &str, other: &Participant| {
             let latest = other.latest_view();
             let lacks_change = latest.index < wanted.index && !latest.has_values_of(wanted);
@@ -455,7 +455,7 @@ impl<'a> Queue<'a> {
                 Priority::Skipped | Priority::Released => false,
                 _ if self.state.has_primary(host, &other.hook) => false,
                 _ if awaits_worker && !self.state.voters.contains(host) => {
-                    !other.has_passed_with(wanted) && !is_faulty(self.state, rollout, host, other)
+                    voters::can_try_first(self.state, rollout, (host, other), wanted)
                 }
                 _ if waiter.rank == Rank::Faulty => {
                     awaits_canary && lacks_change && !is_faulty(self.state, rollout, host, other)
@@ -464,7 +464,9 @@ impl<'a> Queue<'a> {
                     let is_halted = rollout
                         .find_prohibition(host, other, Availability::Up)
                         .is_some();
-                    !other.is_broken() && (other.request.is_none() || is_halted)
+                    // A broken host blocks the others by itself, unless its hook has never passed.
+                    let is_awaited = !other.is_broken() || other.hook.is_new;
+                    is_awaited && (other.request.is_none() || is_halted)
                 }
                 Priority::CatchingUp | Priority::Canary | Priority::Normal => {
                     (lacks_change || will_ask_to_restart)

@@ -11,6 +11,7 @@ use hyper::http::request::Parts;
 use hyper::{HeaderMap, Request, Response};
 use tonic::Status;
 
+use super::batch::batch;
 use super::reader::Reader;
 use super::stall::{PIECE_BYTES, Stalls, UNTIMED_BYTES_MAX};
 use super::{Payload, Session};
@@ -116,13 +117,15 @@ async fn call(
         Ok(Payload::One(request))
     };
     let responses = session.call(method, format, head, requests).await?;
-    let untimed_bytes = match &responses {
-        Payload::One(response) if is_untimed(session, response) => return Ok(responses),
-        Payload::Many(_) if !method.is_download() => PIECE_BYTES,
-        Payload::One(_) | Payload::Many(_) => 0,
+    let (responses, untimed_bytes) = match responses {
+        Payload::One(response) if is_untimed(session, &response) => {
+            return Ok(Payload::One(response));
+        }
+        Payload::Many(responses) if !method.is_download() => (batch(responses), PIECE_BYTES),
+        other => (other.into_stream(), 0),
     };
     let limit = session.policy().limits.write;
-    let pieces = stalls.pace(responses.into_stream(), untimed_bytes, limit);
+    let pieces = stalls.pace(responses, untimed_bytes, limit);
     Ok(Payload::Many(pieces))
 }
 

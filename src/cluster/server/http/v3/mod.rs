@@ -1,6 +1,7 @@
 //! The transports of the v3 API. `grpc` and `gateway` read requests and write responses; between them a [`Session`] runs
 //! the call: at a member its handler in `crate::grpc`, at a proxy by forwarding.
 
+mod batch;
 mod deadline;
 pub(super) mod gateway;
 pub(super) mod grpc;

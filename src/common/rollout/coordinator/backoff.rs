@@ -18,6 +18,7 @@ use oxetcd_fleet::rollout::history::{ChangeHistory, KeyChange};
 use oxetcd_fleet::rollout::state::{Backoff, FleetState, Halt, Participant, Rollout, RolloutState};
 use oxetcd_fleet::rollout::{Group, KeyScope, Phase};
 
+use super::focus::Focus;
 use super::observations::Observations;
 
 /// The shortest first delay. Each further failure doubles the delay.
@@ -106,8 +107,10 @@ pub(super) fn count_loss(
 }
 
 /// Ends each delay that is over, or that an event has cut short.
-pub(super) fn observe(state: &mut FleetState, observed: &Observations<'_>) {
-    for (group, rollout) in &state.rollouts.clone() {
+pub(super) fn observe(state: &mut FleetState, observed: &Observations<'_>, focus: Focus<'_>) {
+    let before = state.clone();
+
+    for (group, rollout) in focus.list_rollouts(&before) {
         let Some(halt) = rollout.halts().next() else {
             continue;
         };

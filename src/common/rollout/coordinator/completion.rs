@@ -8,6 +8,7 @@ use oxetcd_fleet::rollout::state::{
 };
 use oxetcd_fleet::rollout::{Cause, Group, View};
 
+use super::focus::Focus;
 use super::observations::Evidence;
 use super::timers::{Timer, Timers};
 use super::watch::find_doubt;
@@ -24,7 +25,12 @@ const RETURN_LIMIT: Duration = Duration::from_secs(15);
 
 /// Ends each rollout that has no work left. Also marks hosts that have returned from a drain as
 /// back in service.
-pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &mut Timers) {
+pub(super) fn observe(
+    state: &mut FleetState,
+    evidence: &Evidence<'_>,
+    timers: &mut Timers,
+    focus: Focus<'_>,
+) {
     let before = state.clone();
 
     for (host, record) in &before.hosts {
@@ -33,7 +39,8 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
         }
     }
 
-    for (group, rollout) in &before.rollouts {
+    timers.keep(|timer| matches!(timer, Timer::Quiet(group) if !focus.includes(group)));
+    for (group, rollout) in focus.list_rollouts(&before) {
         if let Some(finished) = finish_rollout(&before, timers, group, rollout) {
             state.rollouts.insert(group.clone(), finished);
         }
@@ -52,8 +59,10 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
 
 /// Removes each rollout whose hosts were all forgotten, unless its halt must still keep a bad value
 /// from their replacements.
-pub(super) fn remove_deserted(state: &mut FleetState) {
-    for (group, rollout) in &state.rollouts.clone() {
+pub(super) fn remove_deserted(state: &mut FleetState, focus: Focus<'_>) {
+    let before = state.clone();
+
+    for (group, rollout) in focus.list_rollouts(&before) {
         let is_halted = rollout.active_halt().is_some_and(Halt::awaits_correction);
         if rollout.participants.is_empty() && !is_halted {
             state.rollouts.remove(group);

@@ -9,6 +9,7 @@ use oxetcd_fleet::rollout::presence::{AnnouncerState, SILENCE};
 use oxetcd_fleet::rollout::state::{FleetState, Health, Participant, Redundancy, ServiceInstance};
 use oxetcd_fleet::rollout::{Change, RebootRequest};
 
+use super::focus::Focus;
 use super::hook_reports::HookReports;
 use super::observations::{Evidence, ObservedHost, ObservedService};
 use super::timers::{Timer, Timers};
@@ -57,7 +58,12 @@ pub(super) fn learn_from_request(state: &mut FleetState, evidence: &Evidence<'_>
 }
 
 /// Updates the health of every service instance, and records which hosts have stopped reporting.
-pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &mut Timers) {
+pub(super) fn observe(
+    state: &mut FleetState,
+    evidence: &Evidence<'_>,
+    timers: &mut Timers,
+    focus: Focus<'_>,
+) {
     learn_from_reports(state, evidence);
     if state.is_migrating && timers.elapsed(Timer::Migrating) >= SILENCE {
         state.is_migrating = false;
@@ -66,10 +72,10 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
     let before = state.clone();
     let hosts = list_hosts(&before);
     learn_from_keys(state, evidence, &hosts);
+    observe_hooks(state, &before, evidence, focus);
 
     for host in hosts {
         observe_silence(state, evidence, host);
-        observe_hooks(state, &before, evidence, host);
 
         for (key, instance) in before.instances_of(host) {
             let updated = observe_instance(state, evidence, timers, (host, key), instance);
@@ -224,16 +230,11 @@ fn observe_silence(state: &mut FleetState, evidence: &Evidence<'_>, host: &str) 
 
 /// Lists the hosts that have a record, or take part in a rollout.
 fn list_hosts(state: &FleetState) -> BTreeSet<&str> {
-    let participants = state
-        .rollouts
-        .values()
-        .flat_map(|rollout| rollout.participants.keys());
-    state
-        .hosts
-        .keys()
-        .chain(participants)
-        .map(String::as_str)
-        .collect()
+    let mut hosts = BTreeSet::from_iter(state.hosts.keys().map(String::as_str));
+    for rollout in state.rollouts.values() {
+        hosts.extend(rollout.participants.keys().map(String::as_str));
+    }
+    hosts
 }
 
 /// Lists the hosts that would become silent if their reports were missing.
@@ -261,24 +262,32 @@ fn has_reported_before(state: &FleetState, reports: &HookReports, host: &str) ->
         || instances.any(|(_, instance)| instance.is_reported)
 }
 
-/// Records which of a host's hooks are not running, and suspends the requests for turns that no hook would take.
-fn observe_hooks(state: &mut FleetState, before: &FleetState, evidence: &Evidence<'_>, host: &str) {
-    let report = evidence.observed.hosts.get(host);
-    let hook_reports = evidence.observed.hook_reports;
+/// Records which hooks are not running, and suspends the requests for turns that no hook would take.
+fn observe_hooks(
+    state: &mut FleetState,
+    before: &FleetState,
+    evidence: &Evidence<'_>,
+    focus: Focus<'_>,
+) {
+    let observed = evidence.observed;
 
-    for (group, known) in before.hooks_of(host) {
-        let is_stopped = report.is_some_and(|report| report.stopped_hooks.contains(&group.hook));
-        // A hook sends no step while the order holds back newer keys, so it cannot withdraw its request.
-        let is_deferred = known.wanted().is_some_and(|wanted| {
-            hook_reports.find_deferred_index(host, group) > Some(wanted.index)
-        });
+    for (group, rollout) in focus.list_rollouts(before) {
+        for (host, known) in &rollout.participants {
+            let report = observed.hosts.get(host);
+            let is_stopped =
+                report.is_some_and(|report| report.stopped_hooks.contains(&group.hook));
+            // A hook sends no step while the order holds back newer keys, so it cannot withdraw its request.
+            let is_deferred = known.wanted().is_some_and(|wanted| {
+                observed.hook_reports.find_deferred_index(host, group) > Some(wanted.index)
+            });
 
-        if (is_stopped != known.is_stopped || is_deferred)
-            && let Some(participant) = state.participant_mut(host, group)
-        {
-            participant.is_stopped = is_stopped;
-            if is_stopped || is_deferred {
-                participant.suspend_request();
+            if (is_stopped != known.is_stopped || is_deferred)
+                && let Some(participant) = state.participant_mut(host, group)
+            {
+                participant.is_stopped = is_stopped;
+                if is_stopped || is_deferred {
+                    participant.suspend_request();
+                }
             }
         }
     }

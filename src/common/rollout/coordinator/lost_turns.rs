@@ -114,7 +114,10 @@ fn note_voters(state: &mut FleetState, evidence: &Evidence<'_>) {
     // Leave unused records as they are, which keeps them out of snapshots.
     if !state.rollouts.is_empty() {
         // A member is removed before it is forgotten, and its turn is still that of a voter.
-        let holders = state.voters.iter().filter(|voter| state.has_turn(voter));
+        let holders = state
+            .voters
+            .iter()
+            .filter(|voter| !evidence.observed.voters.contains(voter) && state.has_turn(voter));
         state.voters = BTreeSet::from_iter(evidence.observed.voters.iter().chain(holders).cloned());
         state.silent_voter = find_missing_voter(evidence, None);
     }

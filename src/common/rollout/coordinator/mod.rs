@@ -20,6 +20,7 @@ mod changes;
 mod completion;
 mod drains;
 mod failures;
+mod focus;
 mod followers;
 mod health;
 mod history;
@@ -47,10 +48,10 @@ mod watch;
 
 use std::time::Duration;
 
-use self::changes::Focus;
 pub use self::changes::{
     Departure, FleetHooks, OrderRequest, ProgressRequest, Survey, list_halt_suspects,
 };
+use self::focus::Focus;
 pub use self::hook_reports::{HookReports, ReportedHook, ReportedHooks, ReportedSite};
 use self::observations::Evidence;
 pub use self::observations::{Observations, ObservedFollower, ObservedHost, ObservedService};
@@ -107,6 +108,7 @@ impl Coordinator {
     ) -> Result<Decision, Refusal> {
         self.advance(before, observed);
         let evidence = Evidence::new(observed, self.has_fresh_reports);
+        let focus = Focus::of(request);
         let mut state = before.clone();
 
         changes::take_new_changes(&mut state, observed);
@@ -117,7 +119,7 @@ impl Coordinator {
         let is_new_leader = !self.has_fresh_reports || self.started == observed.now;
         followers::note_withdrawals(&mut state, &evidence, is_new_leader);
         if self.has_fresh_reports {
-            health::observe(&mut state, &evidence, &mut self.timers);
+            health::observe(&mut state, &evidence, &mut self.timers, focus);
             lost_turns::observe(&mut state, &evidence, &mut self.timers);
             followers::observe(&mut state, &evidence, &mut self.timers);
             redundancy::observe(&mut state, &evidence, &mut self.timers);
@@ -127,20 +129,20 @@ impl Coordinator {
 
         // Do this both before and after the request, because a correction must not be refused, and
         // a step can end a delay.
-        backoff::observe(&mut state, observed);
+        backoff::observe(&mut state, observed, focus);
         let answer = match request {
             Some(request) => carry_out(&mut state, &evidence, request)?,
             None => Answer::accepted(),
         };
-        backoff::observe(&mut state, observed);
-        completion::remove_deserted(&mut state);
+        backoff::observe(&mut state, observed, focus);
+        completion::remove_deserted(&mut state, focus);
 
         primary::observe(&mut state, before, &evidence, &mut self.timers);
         if self.has_fresh_reports {
-            restarts::observe(&mut state);
-            completion::observe(&mut state, &evidence, &mut self.timers);
+            restarts::observe(&mut state, focus);
+            completion::observe(&mut state, &evidence, &mut self.timers, focus);
         }
-        let undo = changes::observe(&mut state, &evidence, &mut self.timers, Focus::of(request));
+        let undo = changes::observe(&mut state, &evidence, &mut self.timers, focus);
         self.timers.stop_unused();
 
         let has_changed = state != *before;

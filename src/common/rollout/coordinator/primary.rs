@@ -47,10 +47,18 @@ pub(super) fn observe(
     evidence: &Evidence<'_>,
     timers: &mut Timers,
 ) {
+    let has_check = state
+        .list_instances()
+        .any(|(.., instance)| instance.is_primary.is_some());
+
     for (group, rollout) in &state.rollouts.clone() {
+        let was_doubted = rollout.primary_doubted_at.is_some();
+        if !has_check && !was_doubted {
+            continue;
+        }
+
         let has_new_result = has_rivals(rollout) && has_ended_turn(before, group, rollout);
         // A single slow check must not release the primary. A flapping one must not prolong a doubt.
-        let was_doubted = rollout.primary_doubted_at.is_some();
         let has_new_doubt =
             has_new_result || !was_doubted && has_lost_primary(state, before, rollout);
         if has_new_doubt {

@@ -10,6 +10,7 @@ use oxetcd_fleet::rollout::{
     AutomaticUndo, ChangeOutcome, Group, HostRestart, Refusal, Restart, RestartRequest,
 };
 
+use super::focus::Focus;
 use super::listing::find_service_fault;
 
 /// The number of restarts of one rollout whose outcomes are kept.
@@ -51,10 +52,10 @@ pub(super) fn begin(state: &mut FleetState, request: &RestartRequest) -> Result<
 }
 
 /// Updates the outcomes of the restarts that have not ended.
-pub(super) fn observe(state: &mut FleetState) {
+pub(super) fn observe(state: &mut FleetState, focus: Focus<'_>) {
     let before = state.clone();
 
-    for (group, rollout) in &before.rollouts {
+    for (group, rollout) in focus.list_rollouts(&before) {
         let Some(latest) = rollout.restarts.first() else {
             continue;
         };

@@ -115,6 +115,13 @@ impl Timers {
         self.running.remove(timer);
     }
 
+    /// Keeps the selected timers running, because their conditions are not examined this time.
+    pub(super) fn keep(&mut self, is_selected: impl Fn(&Timer) -> bool) {
+        for (timer, running) in &mut self.running {
+            running.was_read |= is_selected(timer);
+        }
+    }
+
     /// Stops the timers that were not read since the last call. A timer is read only while its
     /// condition holds, so an unread timer is obsolete.
     pub(super) fn stop_unused(&mut self) {

@@ -13,6 +13,7 @@ use oxetcd_fleet::rollout::state::Rollout;
 use oxetcd_fleet::rollout::{
     Group, Obstacle, QueuePlace, QueueStatus, TurnWatch, to_idle_interval,
 };
+use oxetcd_lifecycle::membership::queue::find_queue_status;
 use oxetcd_rollout::coordinator::Queue;
 
 use crate::service::Service;
@@ -80,7 +81,7 @@ impl TurnWatchers {
         let mut watchers = lock(&self.watchers);
 
         // If this request repeats a long poll that has timed out, reuse that poll's `TurnWatcher`.
-        // Adding a watcher makes the member re-evaluate all watchers, which is too costly to do
+        // Adding a waiter makes the member re-evaluate all watchers, which is too costly to do
         // each time a poll is repeated.
         let lapsed = watchers
             .iter_mut()
@@ -90,13 +91,15 @@ impl TurnWatchers {
             // `update_turn_watchers` would have removed this watcher.
             watcher.response = Some(response);
         } else {
+            if watch.known.place != QueuePlace::Absent {
+                self.added.notify_one();
+            }
             watchers.push(TurnWatcher {
                 host,
                 watch,
                 preceded: None,
                 response: Some(response),
             });
-            self.added.notify_one();
         }
         queue_status
     }
@@ -128,23 +131,27 @@ impl TurnWatcher {
     fn update(&mut self, queue: &Queue<'_>, now: Instant, precedence_delay: Duration) {
         let group = self.watch.group.as_ref();
         let known = &self.watch.known;
-        let mut queue_status = queue.queue_status(&self.host, group);
+        let mut signals = queue.find_signals(&self.host, group);
         let earlier = self.preceded.take();
 
-        if queue_status.place == QueuePlace::Preceded
+        if signals.place == QueuePlace::Preceded
             && let Some(first) = queue.find_obstacle(&self.host, group)
         {
             let same = earlier.filter(|(old, _)| *old == first);
             let since = same.map_or(now, |(_, since)| since);
             if now - since < precedence_delay && known.place == QueuePlace::Blocked {
-                queue_status.place = QueuePlace::Blocked;
+                signals.place = QueuePlace::Blocked;
             }
             self.preceded = Some((first, since));
         }
 
-        if queue_status.differs_from(known)
+        if signals.differs_from(known)
             && let Some(response) = self.response.take()
         {
+            let queue_status = QueueStatus {
+                place: signals.place,
+                ..queue.queue_status(&self.host, group)
+            };
             // Ignore a send error, which only means that the client has disconnected.
             let _ = response.send(queue_status);
         }
@@ -176,6 +183,16 @@ impl Service {
         let known = watch.known.clone();
         let group = watch.group.clone();
         let status = self.turn_watchers.add(host.clone(), watch);
+
+        // Examine a hook that is not in the queue by itself, because its status depends on no other
+        // request. Add its watcher first, so that no later change is missed.
+        if known.place == QueuePlace::Absent {
+            let store = self.applied().store.clone();
+            let current = find_queue_status(&store, &host, group.as_ref(), None);
+            if current.differs_from(&known) {
+                return current;
+            }
+        }
 
         tokio::select! {
             biased;
@@ -255,7 +272,7 @@ impl Service {
     }
 
     /// Responds to the long polls of hosts that wait for a turn. Reevaluates the open polls
-    /// whenever a new poll arrives, or the rollout and drain records change. Never returns.
+    /// whenever a new waiter polls, or the rollout and drain records change. Never returns.
     pub(crate) async fn serve_turn_watches(self: Arc<Self>) {
         let mut records = self.handle.watch_records();
         loop {

@@ -4,9 +4,9 @@
 use oxetcd_fleet::rollout::state::{FleetState, Participant, Rollout, RolloutState, Watch};
 use oxetcd_fleet::rollout::{Group, View};
 
-use super::Focus;
 use super::hooks::{FleetHooks, has_working_files};
 use crate::coordinator::completion::is_expected;
+use crate::coordinator::focus::Focus;
 use crate::coordinator::hook_reports::HookReports;
 use crate::coordinator::listing::find_service_fault;
 
@@ -16,11 +16,7 @@ pub(super) fn advance(state: &mut FleetState, reports: &HookReports, focus: Focu
     let before = state.clone();
     let fleet = FleetHooks::new(&before, reports);
 
-    for (group, rollout) in before
-        .rollouts
-        .iter()
-        .filter(|(group, _)| focus.includes(group))
-    {
+    for (group, rollout) in focus.list_rollouts(&before) {
         let Some(view) = find_succeeded(fleet, group, rollout) else {
             continue;
         };

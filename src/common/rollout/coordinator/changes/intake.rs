@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use oxetcd_fleet::rollout::history::{ChangeHistory, KeyChange};
 use oxetcd_fleet::rollout::state::{ChangeRecord, FleetState, Participant, Replacement};
 
-use super::Focus;
 use super::hooks::FleetHooks;
 use super::retention::{drop_old_records, select_writes};
 use super::sources::may_lack_loads;
 use super::trials;
 use super::unreported::covers_unreported;
+use crate::coordinator::focus::Focus;
 use crate::coordinator::observations::Observations;
 use crate::coordinator::pauses;
 

@@ -46,7 +46,6 @@ mod victims;
 use std::borrow::Cow;
 
 use oxetcd_fleet::rollout::state::FleetState;
-use oxetcd_fleet::rollout::{Change, FleetRequest, Group, RolloutStep};
 
 pub use self::departure::Departure;
 pub use self::hooks::FleetHooks;
@@ -56,36 +55,9 @@ pub use self::progress::ProgressRequest;
 pub use self::survey::Survey;
 pub use self::suspects::list_halt_suspects;
 use self::verdict::Judge;
+use super::focus::Focus;
 use super::observations::Evidence;
 use super::timers::Timers;
-
-/// The rollouts whose progress a decision records.
-#[derive(Clone, Copy)]
-pub(super) enum Focus<'a> {
-    All,
-    /// The rollout of a hook that has sent a step other than a failure. The next tick examines the others, or a change
-    /// would take time in proportion to the square of its hooks.
-    Only(&'a Group),
-}
-
-impl<'a> Focus<'a> {
-    pub(super) fn of(request: Option<&'a FleetRequest>) -> Self {
-        if let Some(FleetRequest::Change(change)) = request
-            && let Change::Step { group, request, .. } = &**change
-            && !matches!(request.step, RolloutStep::Failed { .. })
-        {
-            return Self::Only(group);
-        }
-        Self::All
-    }
-
-    fn includes(self, group: &Group) -> bool {
-        match self {
-            Self::All => true,
-            Self::Only(own) => own == group,
-        }
-    }
-}
 
 /// Records the outcome of each key change that has finished rolling out.
 ///

@@ -11,19 +11,26 @@ use oxetcd_fleet::rollout::state::{
     ChangeRecord, CoveredHooks, Participant, ParticipantState, TrialState, Watch,
 };
 
-use super::Focus;
 use super::hooks::{FleetHooks, KnownHook};
+use crate::coordinator::focus::Focus;
 use crate::coordinator::rules::Rule;
 
 /// Records in `change` whether the affected hooks have tried the new values, and which hooks were
 /// already failing before the change.
 pub(super) fn observe(change: &mut Cow<'_, ChangeRecord>, fleet: FleetHooks<'_>, focus: Focus<'_>) {
-    for position in 0..change.covered.len() {
-        let before = &change.covered[position];
-        if !focus.includes(&before.group) {
-            continue;
-        }
+    let positions = match focus {
+        Focus::All => 0..change.covered.len(),
+        Focus::Only(group) => match change
+            .covered
+            .binary_search_by(|hooks| hooks.group.cmp(group))
+        {
+            Ok(position) => position..position + 1,
+            Err(_) => return,
+        },
+    };
 
+    for position in positions {
+        let before = &change.covered[position];
         let trial = advance_trial(change, before, fleet);
         let earlier_failures = list_earlier_failures(change, before, fleet);
         if trial != before.trial || earlier_failures != before.earlier_failures {

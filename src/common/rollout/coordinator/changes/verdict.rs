@@ -14,10 +14,10 @@ use oxetcd_fleet::rollout::{
     AutomaticUndo, ChangeOutcome, HookResult, HookStage, Supersession, Suspect,
 };
 
-use super::Focus;
 use super::hooks::FleetHooks;
 use super::suspects::Incident;
 use super::victims::Victim;
+use crate::coordinator::focus::Focus;
 use crate::coordinator::observations::Evidence;
 use crate::coordinator::rules::Rule;
 use crate::coordinator::timers::{Timer, Timers};

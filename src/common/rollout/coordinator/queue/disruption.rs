@@ -1,5 +1,7 @@
 //! The ongoing service disruptions (turns, failures, drains and reboots), and the queued requests for new disruptions.
 
+use std::cell::LazyCell;
+
 use oxetcd_fleet::rollout::state::{
     Availability, Files, FleetState, Health, HostRecord, Participant, Priority, Rollout,
     ServiceInstance, SetAside, Ticket, TurnRequest,
@@ -304,11 +306,12 @@ pub(super) fn list_disruptions(state: &FleetState) -> Vec<Disruption<'_>> {
 pub(super) fn list_waiters(state: &FleetState) -> Vec<Waiter<'_>> {
     let mut waiters = Vec::new();
     for (group, rollout) in &state.rollouts {
-        let shared_limit = rollout.find_shared_limit();
-        for (host, hook) in Hook::list(group, rollout) {
+        let shared_limit = LazyCell::new(|| rollout.find_shared_limit());
+        let asks = |(_, hook): &(_, Hook<'_>)| hook.participant.request.is_some();
+        for (host, hook) in Hook::list(group, rollout).filter(asks) {
             let limit = rollout
                 .find_own_limit(hook.participant)
-                .unwrap_or(shared_limit);
+                .unwrap_or_else(|| *shared_limit);
             let at_once = usize::try_from(limit).unwrap_or(usize::MAX);
             waiters.extend(find_hook_waiter(state, host, hook, at_once));
         }

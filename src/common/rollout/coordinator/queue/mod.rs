@@ -143,9 +143,16 @@ impl<'a> Queue<'a> {
 
     fn without_waiters(state: &'a FleetState, list_announced: ListAnnounced<'a>) -> Self {
         Self {
+            disruptions: list_disruptions(state),
+            ..Self::empty(state, list_announced)
+        }
+    }
+
+    fn empty(state: &'a FleetState, list_announced: ListAnnounced<'a>) -> Self {
+        Self {
             state,
             safety: Safety::new(state, list_announced),
-            disruptions: list_disruptions(state),
+            disruptions: Vec::new(),
             waiters: Vec::new(),
             verdicts: BTreeMap::new(),
         }
@@ -161,10 +168,14 @@ impl<'a> Queue<'a> {
     ) -> QueueStatus {
         let participant = group.and_then(|group| state.participant(host, group));
         let may_wait = participant.is_none_or(|participant| participant.wanted().is_some());
+        let may_have_terms =
+            participant.is_none_or(|participant| participant.has_turn() || participant.is_broken());
         let queue = if may_wait && place.is_none() {
             Self::new(state, list_announced)
-        } else {
+        } else if may_have_terms {
             Self::without_waiters(state, list_announced)
+        } else {
+            Self::empty(state, list_announced)
         };
 
         let mut status = queue.queue_status(host, group);
@@ -189,8 +200,30 @@ impl<'a> Queue<'a> {
     /// Returns the queue status of the host's hook in the rollout `group`. If `group` is `None`,
     /// returns the queue status of the host's reboot.
     pub fn queue_status(&self, host: &str, group: Option<&Group>) -> QueueStatus {
-        let rollout = group.and_then(|group| self.state.rollouts.get(group));
-        let hook = rollout.and_then(|rollout| Some((rollout, rollout.participants.get(host)?)));
+        let hook = self.find_hook(host, group);
+
+        QueueStatus {
+            skips_hold: hook.is_some_and(|(rollout, participant)| {
+                let files = participant.hook.identify_files(&participant.attempt.view);
+                rollout.proven_files.contains(&files)
+            }),
+            has_minimum: hook
+                .is_some_and(|(_, participant)| participant.hook.min_healthy.is_some()),
+            restart: hook.and_then(|(_, participant)| participant.owed_restart().cloned()),
+            terms: Some(self.find_terms(host, group).unwrap_or_default()),
+            ..self.find_signals(host, group)
+        }
+    }
+
+    /// Returns the part of the queue status that [`QueueStatus::differs_from`] compares.
+    pub fn find_signals(&self, host: &str, group: Option<&Group>) -> QueueStatus {
+        let hook = self.find_hook(host, group);
+        let may_wait = hook.is_none_or(|(_, participant)| participant.wanted().is_some());
+        let verdict = if may_wait {
+            self.verdicts.get(&(host, group))
+        } else {
+            None
+        };
 
         QueueStatus {
             revision: self.state.revision,
@@ -200,23 +233,23 @@ impl<'a> Queue<'a> {
                 .is_some_and(|(_, participant)| participant.priority == Priority::CatchingUp),
             stays_withdrawn: hook
                 .is_some_and(|(_, participant)| self.stays_withdrawn(host, participant)),
-            place: match self.verdicts.get(&(host, group)) {
+            place: match verdict {
                 None => QueuePlace::Absent,
                 Some(None) => QueuePlace::Ready,
                 Some(Some(blocker)) => QueuePlace::behind(&blocker.to_obstacle(host)),
             },
-            skips_hold: hook.is_some_and(|(rollout, participant)| {
-                let files = participant.hook.identify_files(&participant.attempt.view);
-                rollout.proven_files.contains(&files)
-            }),
-            last_good: None,
-            proven: None,
-            has_minimum: hook
-                .is_some_and(|(_, participant)| participant.hook.min_healthy.is_some()),
-            restart: hook.and_then(|(_, participant)| participant.owed_restart().cloned()),
             has_lost_service: hook.map(|(_, participant)| participant.is_losing_service()),
-            terms: Some(self.find_terms(host, group).unwrap_or_default()),
+            ..QueueStatus::default()
         }
+    }
+
+    fn find_hook(
+        &self,
+        host: &str,
+        group: Option<&Group>,
+    ) -> Option<(&'a Rollout, &'a Participant)> {
+        let rollout = self.state.rollouts.get(group?)?;
+        Some((rollout, rollout.participants.get(host)?))
     }
 
     /// Returns whether a hook that lacks the current keys must keep its services unannounced.

@@ -13,7 +13,7 @@ from fixture.processes import Processes
 
 
 @contextlib.contextmanager
-def prepare_cluster(side, program, parent, size=3, round_trip_ms=None):
+def prepare_cluster(side, program, parent, size=3, round_trip_ms=None, has_tls=False):
     """Yield members with the program's own defaults, which start when the cluster is entered.
 
     With the shared value `round_trip_ms`, the links between them go through relays.
@@ -22,7 +22,7 @@ def prepare_cluster(side, program, parent, size=3, round_trip_ms=None):
     with contextlib.ExitStack() as stack:
         folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="compare-", dir=parent))
         processes = stack.enter_context(Processes(Path(folder).resolve()))
-        cluster = kind(Path(program).absolute(), processes, size, election_ms=None)
+        cluster = kind(Path(program).absolute(), processes, size, has_tls=has_tls, election_ms=None)
         if round_trip_ms is not None:
             addresses = stack.enter_context(relays([member.peer_port for member in cluster.members], round_trip_ms))
             for member, address in zip(cluster.members, addresses):

@@ -1,0 +1,160 @@
+#!/usr/bin/env -S python3 -B
+"""Runs the loads of etcd's program `benchmark` against three members of oxetcd, and of etcd 3.7.
+
+Takes about ten minutes, and needs a host that is otherwise idle.
+"""
+
+import argparse
+import contextlib
+import re
+import sys
+import time
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Literal
+
+from options import ROOT, describe_run, parse
+from results import Results
+from side import list_leader_first, prepare_cluster
+from tables import SIDES, median, median_with_spread, table
+from usage import count_cpu
+
+sys.path.insert(0, str(ROOT / "tests"))
+from fixture.members import Cluster
+
+# After a load, members finish snapshots and collect garbage.
+PAUSE_SECONDS = 0.5
+
+ONE = "--clients 1 --conns 1"
+SOME = "--clients 64 --conns 8"
+MANY = "--clients 1000 --conns 100"
+VALUES = "--key-size 16 --val-size 256"
+PUT = f"put {VALUES} --key-space-size 10000"
+LISTED_KEYS = 50_000
+
+
+@dataclass(frozen=True)
+class Load:
+    title: str
+    arguments: str
+    members: Literal["all", "leader", "follower"] = "all"
+    # A load is rated by the rate that it prints, by the latency of its events, or by its whole duration.
+    rating: Literal["rate", "latency", "duration"] = "rate"
+
+
+# The reads come first, so that they find exactly the keys of `FILL`.
+FILL = Load("fill", f"put {VALUES} --sequential-keys --key-space-size {LISTED_KEYS} --total {LISTED_KEYS} {SOME}")
+LOADS = [
+    Load("a list of 50,000 keys", "range --prefix --total 10"),
+    Load("the same list as a stream", "range --prefix --stream --total 10"),
+    Load("the names of 50,000 keys", "range --prefix --keys-only --total 20"),
+    Load("a page of 500 of them", "range --prefix --limit 500 --total 200"),
+    Load("their count", "range --prefix --count-only --total 200"),
+    Load("range, 1 caller at the leader", f"range absent --total 3000 {ONE}", "leader"),
+    Load("range, 1 caller at a follower", f"range absent --total 3000 {ONE}", "follower"),
+    Load("range, 1,000 callers", f"range absent --total 30000 {MANY}"),
+    Load("serializable range, 1,000 callers", f"range absent --consistency s --total 30000 {MANY}"),
+    Load("lease renewal, 1 caller", f"lease-keepalive --total 5000 {ONE}", "leader"),
+    Load("lease renewal, 64 callers", f"lease-keepalive --total 20000 {SOME}"),
+    Load("1,000 watchers of one key, on 10 streams", "watch --streams 10 --watch-per-stream 100 --put-total 500"),
+    Load("from a put to 100 watchers", "watch-latency --clients 10 --conns 10 --put-total 300", rating="latency"),
+    Load("2,000 watchers that catch up", "watch-get --watchers 2000 --events 200", rating="duration"),
+    Load("put, 1 caller at the leader", f"{PUT} --total 1500 {ONE}", "leader"),
+    Load("put, 1 caller at a follower", f"{PUT} --total 1500 {ONE}", "follower"),
+    Load("put, 64 callers", f"{PUT} --total 15000 {SOME}"),
+    Load("put, 1,000 callers", f"{PUT} --total 20000 {MANY}"),
+    Load("put of 100 kB, 16 callers", "put --val-size 100000 --total 400 --clients 16 --conns 4"),
+    Load("transaction of 64 puts", f"txn-put {VALUES} --txn-ops 64 --key-space-size 10000 --total 600 {SOME}"),
+    Load("transactions that read or write", f"txn-mixed absent {VALUES} --key-space-size 10000 --total 10000 {SOME}"),
+    Load("software transactional memory", f"stm --keys 10000 --keys-per-txn 4 --val-size 256 --total 2000 {SOME}"),
+]
+
+
+def add_peer(parser: argparse.ArgumentParser) -> None:
+    default = ROOT / "target/etcd37/etcd"
+    parser.add_argument("--etcd37", type=Path, default=default, metavar="FILE", help="etcd 3.7, with `benchmark` beside it")
+
+
+def read_figures(output: str, label: str) -> list[float]:
+    """Return a figure from each summary of `benchmark`."""
+    return [float(figure) for figure in re.findall(rf"^  {label}:\t(\S+)", output, re.MULTILINE)]
+
+
+def run_load(benchmark: Path, cluster: Cluster, load: Load) -> dict[str, float]:
+    """Return the speed of a load, and the CPU time of all members."""
+    leader, *followers = list_leader_first(cluster)
+    members = {"all": [leader, *followers], "leader": [leader], "follower": followers[:1]}[load.members]
+    command = [benchmark, *load.arguments.split(), "--precise", "--endpoints", ",".join(member.url for member in members)]
+    if cluster.tls:
+        command += ["--cacert", cluster.ca]
+
+    began = time.monotonic()
+    output, used = count_cpu(cluster, command)
+    duration = time.monotonic() - began
+    assert "Error distribution" not in output, f"{load.title} has failed:\n{output}"
+
+    if load.rating == "latency":
+        # The first summary is about the put, and the second about the time from its response to the events.
+        speed = 1 / sum(read_figures(output, "Average"))
+    elif load.rating == "duration":
+        speed = 1 / duration
+    else:
+        speed = read_figures(output, "Requests/sec")[-1]
+    return {"speed": speed, "cpu": used["cpu"]}
+
+
+def measure(args: argparse.Namespace, loads: list[Load], rounds: int, has_tls: bool) -> Results:
+    programs = {"oxetcd": args.programs / "etcd", "etcd": args.etcd37}
+    benchmark = args.etcd37.with_name("benchmark")
+    results = Results(f"{args.dir}/upstream-loads.json", {})
+
+    with contextlib.ExitStack() as stack:
+        clusters = {}
+        for side, program in programs.items():
+            cluster = stack.enter_context(prepare_cluster(side, program, args.dir, has_tls=has_tls))
+            clusters[side] = stack.enter_context(cluster)
+            run_load(benchmark, cluster, FILL)
+
+        for load in loads:
+            for turn in range(rounds):
+                # Alternate the sides, because the speed of a host varies.
+                for side in SIDES[:: 1 if turn % 2 else -1]:
+                    time.sleep(PAUSE_SECONDS)
+                    results.add(load.title, side, run_load(benchmark, clusters[side], load))
+    return results
+
+
+def format_table(plain: Results, secured: Results | None) -> str:
+    head = ["load", "speed, × etcd", "CPU time, × etcd"]
+    if secured:
+        head += ["speed with TLS", "CPU time with TLS"]
+
+    rows = []
+    for title in plain.works:
+        row = [title, median_with_spread(plain.ratios(title, "speed", "etcd")), median(plain.ratios(title, "cpu", "etcd"))]
+        if secured:
+            row += [median(secured.ratios(title, quantity, "etcd")) for quantity in ("speed", "cpu")]
+        rows.append(row)
+    return table(head, rows)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
+    add = parser.add_argument
+    add("--programs", type=Path, default=ROOT / "target/release", help="folder with the programs of oxetcd")
+    add("--build", default="`cargo build --release`", help="how they were built, for the report")
+    add_peer(parser)
+    add("--only", default="", metavar="PATTERN", help="a regular expression for the titles of the loads")
+    add("--rounds", type=int, default=3, help="turns of each side for each load")
+    add("--no-tls", action="store_true", help="leave out the second run, with TLS")
+    add("--dir", type=Path, default=ROOT / "target", help="folder for data directories and raw results")
+    args = parse(parser)
+
+    loads = [load for load in LOADS if re.search(args.only, load.title)]
+    plain = measure(args, loads, args.rounds, has_tls=False)
+    secured = None if args.no_tls else measure(args, loads, args.rounds, has_tls=True)
+    print(f"{format_table(plain, secured)}\n\n{describe_run(args)}")
+
+
+if __name__ == "__main__":
+    main()

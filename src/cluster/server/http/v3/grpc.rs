@@ -122,7 +122,7 @@ async fn call(
             return Ok(Payload::One(response));
         }
         Payload::Many(responses) if !method.is_download() => (batch(responses), PIECE_BYTES),
-        other => (other.into_stream(), 0),
+        other @ (Payload::One(_) | Payload::Many(_)) => (other.into_stream(), 0),
     };
     let limit = session.policy().limits.write;
     let pieces = stalls.pace(responses, untimed_bytes, limit);

@@ -14,10 +14,9 @@ use oxetcd_system::config::layout::{
 use oxetcd_system::config::{Defaults, MemberConfig};
 use oxetcd_system::host::{Failure, private_directory};
 
-use super::folders::{create_guard, create_link, have_same, rename, set_aside};
-use super::open_directory;
 use super::staged_restore::install_restore;
 use super::takeover::retire_record;
+use crate::folders::{create_guard, create_link, have_same, open_directory, rename, set_aside};
 use crate::migrate::layout;
 
 /// Brings the data directory into its layout, and sets `config.data_dir` to the folder with our files.

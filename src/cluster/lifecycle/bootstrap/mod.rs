@@ -9,7 +9,7 @@
 //! - `peer_url`: the peer URL of a member that restarts with etcd 3's options.
 //! - `takeover`: the first start on the data of etcd 3.
 //! - `joint_restore`: the first start after a restore on each host.
-//! - `member_folder`: the layout of a data directory with etcd 3's options; `folders` has its single steps.
+//! - `member_folder`: the layout of a data directory with etcd 3's options.
 //! - `staged_restore`: a restore that arrives as the folder `member`.
 //! - `name`: the name of a member with data.
 //! - `defragment`: a new snapshot in the directory of a stopped member.
@@ -23,7 +23,6 @@
 //!   service.
 
 mod defragment;
-pub(crate) mod folders;
 mod force_new_cluster;
 mod forced;
 mod found;
@@ -58,9 +57,10 @@ use oxetcd_replication::transport::timeouts::scaled;
 use oxetcd_replication::wal::{DataDir, Founding, Identity, Note};
 use oxetcd_system::config::{MemberConfig, is_of_earlier_release};
 use oxetcd_system::host::Failure;
-use oxetcd_system::host::systemd::{self, sandbox};
+use oxetcd_system::host::systemd;
 use oxetcd_system::net::names;
 
+use crate::folders::{open_directory, open_unmarked};
 use crate::membership::client::RetryPolicy;
 use crate::membership::probe::{DryRun, PeerState, dry_run_join, probe, throwaway_identity};
 use crate::membership::{PeerAccess, known_members};
@@ -227,30 +227,6 @@ fn recreate(directory: DataDir, path: &Path) -> Result<DataDir, Failure> {
     drop(directory);
     DataDir::destroy(path)?;
     Ok(DataDir::open(path)?)
-}
-
-/// Opens the data directory. The variables of etcd 3 apply to it from now on, unless it has data that ignores them.
-pub(crate) fn open_directory(path: &Path) -> Result<DataDir, Failure> {
-    let directory = open_unmarked(path)?;
-    if !is_of_earlier_release(path) {
-        directory.permit_etcd3_options()?;
-    }
-    Ok(directory)
-}
-
-/// Open the data directory, with a hint if the service's sandbox makes it read-only.
-fn open_unmarked(path: &Path) -> Result<DataDir, Failure> {
-    DataDir::open(path).map_err(|error| {
-        let hint = if error.is_refused() {
-            sandbox::explain_read_only(path)
-        } else {
-            None
-        };
-        match hint {
-            Some(hint) => Failure::Directory(format!("{error} ({hint})")),
-            None => Failure::from(error),
-        }
-    })
 }
 
 /// The member that `-force-new-cluster` made; records that the option has acted.

@@ -12,7 +12,7 @@ use oxetcd_system::config::layout::{
 use oxetcd_system::config::{Defaults, MemberConfig};
 use oxetcd_system::host::{Failure, private_directory};
 
-use super::folders::{create_guard, have_same, rename, set_aside};
+use crate::folders::{create_guard, have_same, rename, set_aside};
 
 /// Moves the restored folder `oxetcd` of `data_dir` into its folder `member`.
 pub fn stage_restore(data_dir: &Path) -> io::Result<()> {

@@ -17,8 +17,9 @@ use oxetcd_system::config::{Defaults, MemberConfig, is_of_earlier_release};
 use oxetcd_system::host::atomic_file::sync_directory_of;
 use oxetcd_system::host::{Failure, private_directory};
 
-use crate::bootstrap::folders::{cannot_move, create_guard, create_link, rename, rename_replaced};
-use crate::bootstrap::open_directory;
+use crate::folders::{
+    cannot_move, create_guard, create_link, open_directory, rename, rename_replaced,
+};
 
 /// The folder `member` while it is prepared.
 const NEXT_FOLDER: &str = "member.partial";

@@ -11,10 +11,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use super::data_dir::{DataLocation, UNIT_DATA_DIR, has_traces_of_etcd, is_claimed};
-use super::layout::{INNER_FOLDER, INNER_GUARD, OWN_FOLDER, STAGED_FOLDER};
-
-/// The file in a directory of ours that names its defaults.
-pub(super) const DEFAULTS_FILE: &str = "defaults";
+use super::layout::{DEFAULTS_FILE, INNER_FOLDER, INNER_GUARD, OWN_FOLDER, STAGED_FOLDER};
 
 /// The values of the options that are not set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,7 +5,8 @@ use std::fs::{self, Metadata};
 use std::io;
 use std::path::Path;
 
-use super::defaults::DEFAULTS_FILE;
+/// The file in a directory of ours that names its defaults.
+pub(super) const DEFAULTS_FILE: &str = "defaults";
 
 /// The folder of a member's data in etcd's data directory. A file of ours has the same name.
 pub const ETCD_FOLDER: &str = "member";
@@ -35,7 +36,7 @@ pub const OUTER_GUARD: &str = "proxy";
 /// The content of a guard, which is a file that keeps etcd from starting.
 pub const GUARD_TEXT: &str = "This file keeps etcd from starting on the data of oxetcd. For a backup, use etcdctl snapshot save.\n";
 
-pub fn is_link_to(path: &Path, target: &str) -> bool {
+fn is_link_to(path: &Path, target: &str) -> bool {
     fs::read_link(path).is_ok_and(|found| found == Path::new(target))
 }
 
@@ -46,7 +47,7 @@ pub fn has_outer_folder(root: &Path) -> bool {
 }
 
 /// Returns whether `path` is a guard. A crash or a full disk may have cut its text short.
-pub fn is_guard(path: &Path) -> bool {
+pub(super) fn is_guard(path: &Path) -> bool {
     let is_short = |file: Metadata| file.is_file() && file.len() <= GUARD_TEXT.len() as u64;
     fs::metadata(path).is_ok_and(is_short)
         && fs::read_to_string(path).is_ok_and(|text| GUARD_TEXT.starts_with(&text))

@@ -25,9 +25,9 @@ use oxetcd_system::host::{Failure, systemd};
 
 use super::join::{SeatRequest, request_seat};
 use super::local::{Contacts, Started, identify};
-use super::open_directory;
 use super::peer_url::has_listener;
 use crate::bootstrap::local::to_history_limits;
+use crate::folders::open_directory;
 use crate::membership::api::TAKEOVER_PATH;
 use crate::membership::client::{RetryPolicy, find_member_list};
 use crate::membership::{PeerAccess, keep_members};

@@ -12,7 +12,7 @@ use oxetcd_replication::wal::data_dir::notes::{
 use oxetcd_system::host::Failure;
 
 use super::election::State;
-use crate::bootstrap::folders::rename;
+use crate::folders::rename;
 
 /// The number of this format.
 const FORMAT: u32 = 1;

@@ -4,7 +4,6 @@ use std::fs::{self, File};
 use std::io::Read;
 use std::path::Path;
 
-use oxetcd_system::config::layout::{INNER_GUARD, is_guard};
 use oxetcd_system::host::LOST_AND_FOUND;
 
 use super::aside::is_aside;
@@ -35,7 +34,8 @@ pub(crate) fn check(path: &Path, names: &[String]) -> Result<(), StorageError> {
     };
     let export = "'etcdctl export --data-dir' reads their keys";
     let has = |name: &str| names.iter().any(|there| there == name);
-    if is_guard(&path.join(INNER_GUARD)) {
+    // That file keeps etcd from starting on a folder `member` of ours.
+    if path.join(MEMBER_FILE).join(snapshot::FOLDER).is_file() {
         return foreign("the data of a member (member/)".to_owned());
     }
     if path.join(MEMBER_FILE).is_dir() {

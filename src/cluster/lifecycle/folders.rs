@@ -1,4 +1,4 @@
-//! The durable changes from which a start builds etcd's layout of a data directory.
+//! Opens a data directory, and makes the durable changes from which a start builds etcd's layout in it.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
@@ -8,9 +8,35 @@ use std::path::Path;
 use tracing::warn;
 
 use oxetcd_replication::wal::DataDir;
+use oxetcd_system::config::is_of_earlier_release;
 use oxetcd_system::config::layout::{GUARD_TEXT, REPLACED_PREFIX};
 use oxetcd_system::host::Failure;
 use oxetcd_system::host::atomic_file::sync_directory_of;
+use oxetcd_system::host::systemd::sandbox;
+
+/// Opens the data directory. The variables of etcd 3 apply to it from now on, unless it has data that ignores them.
+pub(crate) fn open_directory(path: &Path) -> Result<DataDir, Failure> {
+    let directory = open_unmarked(path)?;
+    if !is_of_earlier_release(path) {
+        directory.permit_etcd3_options()?;
+    }
+    Ok(directory)
+}
+
+/// Opens the data directory, with a hint if the service's sandbox makes it read-only.
+pub(crate) fn open_unmarked(path: &Path) -> Result<DataDir, Failure> {
+    DataDir::open(path).map_err(|error| {
+        let hint = if error.is_refused() {
+            sandbox::explain_read_only(path)
+        } else {
+            None
+        };
+        match hint {
+            Some(hint) => Failure::Directory(format!("{error} ({hint})")),
+            None => Failure::from(error),
+        }
+    })
+}
 
 /// Creates a file that keeps etcd from starting, unless `path` exists.
 pub(crate) fn create_guard(path: &Path) -> io::Result<()> {
@@ -24,12 +50,12 @@ pub(crate) fn create_guard(path: &Path) -> io::Result<()> {
 }
 
 /// Returns whether two folders of ours have the same file `name`, or both lack it.
-pub(super) fn have_same(name: &str, first: &Path, second: &Path) -> bool {
+pub(crate) fn have_same(name: &str, first: &Path, second: &Path) -> bool {
     fs::read(first.join(name)).ok() == fs::read(second.join(name)).ok()
 }
 
 /// Renames `earlier`, a folder of ours that `live` replaces. Deletes it instead if it has only hard links to the files of `live`.
-pub(super) fn set_aside(root: &Path, earlier: &Path, live: &Path) -> Result<(), Failure> {
+pub(crate) fn set_aside(root: &Path, earlier: &Path, live: &Path) -> Result<(), Failure> {
     let _lock = DataDir::lock(earlier)?;
     rename_replaced(root, earlier, live).map_err(cannot_move(earlier))
 }

@@ -70,11 +70,6 @@ LOADS = [
 ]
 
 
-def add_peer(parser: argparse.ArgumentParser) -> None:
-    default = ROOT / "target/etcd37/etcd"
-    parser.add_argument("--etcd37", type=Path, default=default, metavar="FILE", help="etcd 3.7, with `benchmark` beside it")
-
-
 def read_figures(output: str, label: str) -> list[float]:
     """Return a figure from each summary of `benchmark`."""
     return [float(figure) for figure in re.findall(rf"^  {label}:\t(\S+)", output, re.MULTILINE)]
@@ -143,7 +138,7 @@ def main() -> None:
     add = parser.add_argument
     add("--programs", type=Path, default=ROOT / "target/release", help="folder with the programs of oxetcd")
     add("--build", default="`cargo build --release`", help="how they were built, for the report")
-    add_peer(parser)
+    add("--etcd37", type=Path, required=True, metavar="FILE", help="etcd 3.7, with `benchmark` beside it")
     add("--only", default="", metavar="PATTERN", help="a regular expression for the titles of the loads")
     add("--rounds", type=int, default=3, help="turns of each side for each load")
     add("--no-tls", action="store_true", help="leave out the second run, with TLS")

@@ -1,7 +1,7 @@
 #!/usr/bin/env -S python3 -B
 """Runs the loads of etcd's program `benchmark` against three members of oxetcd, and of etcd 3.7.
 
-Takes about ten minutes, and needs a host that is otherwise idle.
+Takes about half an hour, and needs a host that is otherwise idle.
 """
 
 import argparse
@@ -65,7 +65,7 @@ LOADS = [
     Load("put, 1,000 callers", f"{PUT} --total 20000 {MANY}"),
     Load("put of 100 kB, 16 callers", "put --val-size 100000 --total 400 --clients 16 --conns 4"),
     Load("transaction of 64 puts", f"txn-put {VALUES} --txn-ops 64 --key-space-size 10000 --total 600 {SOME}"),
-    Load("transactions that read or write", f"txn-mixed absent {VALUES} --key-space-size 10000 --total 10000 {SOME}"),
+    Load("transactions that read or write", f"txn-mixed absent {VALUES} --key-space-size 10000 --limit 10 --total 400 {SOME}"),
     Load("software transactional memory", f"stm --keys 10000 --keys-per-txn 4 --val-size 256 --total 2000 {SOME}"),
 ]
 

@@ -122,6 +122,25 @@ case_debian() {
   is "$options" print_files /etc/default/etcd
 }
 
+# The keys of a host that 0.9.0 has switched are outside `member`, until the manual's step moves them in.
+case_outer_keys() {
+  boot_with_debian
+  succeeds "$(guide_text from-etcd/install)"
+  check_serves
+  succeeds 'etcdctl put new ours; systemctl stop etcd'
+  put_back_etcd_files /var/lib/etcd/default
+  succeeds 'cd /var/lib/etcd/default; rm oxetcd defaults; mv member/oxetcd .; mv oxetcd/takeover.retired oxetcd/takeover
+    systemctl start etcd; systemctl stop etcd; test ! -e member'
+
+  guide h1 from-etcd/move-keys
+  succeeds 'systemctl start etcd'
+  check_serves
+  is ours host_run h1 etcdctl get --print-value-only new
+
+  succeeds 'systemctl stop etcd; rm -r /var/lib/etcd/default/member; systemctl start etcd'
+  is "" host_run h1 etcdctl get new
+}
+
 # switch_and_return ETCD_FILES ETCDCTL...: restart etcd with a new configuration, switch, and go back.
 switch_and_return() {
   local before listeners

@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use oxetcd_fleet::rollout::history::KeyChange;
+use oxetcd_fleet::rollout::presence::AnnouncerState;
 
+use super::health::backends;
 use super::site::*;
-use crate::coordinator::ObservedHost;
+use crate::coordinator::{ObservedHost, ObservedService};
 
 const LIMIT: u64 = 40;
 
@@ -287,6 +289,63 @@ fn a_voter_does_not_pass_a_waiting_worker_while_another_voter_is_down() {
     site.switch_off("w1");
     site.wait(1);
     assert_eq!(site.ask("m1/wide", 2), "ok");
+}
+
+/// Returns a site whose `hosts` serve the web service. The voter m3 has no hook and is down, and so is
+/// the web service of the voter m1. If `is_degraded`, m1 has a second service, which works.
+fn with_broken_voter(hosts: &'static str, is_degraded: bool) -> Site {
+    let mut site = backends(hosts);
+    site.voters = Vec::from(["m1", "m2", "m3"].map(String::from));
+    site.reports.entry("m2".into()).or_default();
+    site.report("m1", AnnouncerState::Down);
+
+    if is_degraded {
+        let report = site.reports.get_mut("m1").expect("a report");
+        report.services.push(ObservedService {
+            key: "services/mail/m1".into(),
+            ..ObservedService::default()
+        });
+    }
+    site.wait(10);
+    site
+}
+
+#[test]
+fn a_voter_without_its_service_lets_a_free_worker_go_first() {
+    for is_degraded in [false, true] {
+        let mut site = with_broken_voter("m1 w1 w2", is_degraded);
+        assert_ne!(site.ask("m1", 2), "ok");
+        assert_eq!(site.ask("w1", 2), "ok");
+
+        site.is_overdue = true;
+        assert_ne!(site.ask("m1", 2), "ok");
+        site.is_overdue = false;
+        site.pass("w1", 2);
+        assert_eq!(site.ask("m1", 2), "ok");
+    }
+}
+
+#[test]
+fn a_voter_goes_first_if_the_only_worker_waits_for_its_repair() {
+    for is_degraded in [false, true] {
+        let mut site = with_broken_voter("m1 w1", is_degraded);
+        assert_ne!(site.ask("m1", 2), "ok");
+        assert_eq!(find_blocker(&mut site, "w1", 2), "last-instance");
+        assert_eq!(site.ask("m1", 2), "ok");
+    }
+}
+
+#[test]
+fn a_voter_without_its_service_does_not_run_beside_the_first_worker() {
+    let mut site = with_broken_voter("m1 w1 w2", false);
+    for host in ["m1", "w1", "w2"] {
+        site.pass(&format!("{host}/wide"), 1);
+    }
+    assert_ne!(site.ask("m1/wide", 2), "ok");
+    assert_eq!(site.ask("w1/wide", 2), "ok");
+
+    site.is_overdue = true;
+    assert_eq!(find_blocker(&mut site, "m1/wide", 2), "worker-first");
 }
 
 #[test]

@@ -167,26 +167,8 @@ impl Queue<'_> {
 
             // The waiting host has the last healthy instance of a service. It is waiting for the
             // instance on `host` to become available.
-            Blocker::LastInstance {
-                service,
-                host,
-                health,
-                cause,
-                ..
-            } => {
-                let key = format!("{}/{host}", service.trim_start_matches('/'));
-                let is_soon_forgotten =
-                    *health == Health::Stopped && !self.state.is_declared_by_site(host, &key);
-
-                // Expect a short wait in two cases:
-                //
-                // - The instance is announced, but does not count as healthy yet.
-                // - The instance was stopped on purpose, and rollouts will soon ignore it.
-                //
-                // Neither case applies if a turn, drain or reboot (`cause`) made the instance
-                // unavailable.
-                let ends_soon = cause.is_none() && (health.is_announced() || is_soon_forgotten);
-                !ends_soon && (self.keeps_failing(host) || !self.is_progressing(host))
+            Blocker::LastInstance { host, .. } => {
+                !self.ends_soon(blocker) && (self.keeps_failing(host) || !self.is_progressing(host))
             }
             // These blockers clear when `host` finishes its turn or returns to service, so they are
             // stuck only if `host` is making no progress. The turn of a silent host ends by itself.
@@ -217,6 +199,31 @@ impl Queue<'_> {
             | Blocker::NewLeader
             | Blocker::Paused => false,
         }
+    }
+
+    /// Returns whether `blocker` is a short wait for another instance, which needs no turn. That is
+    /// so in two cases:
+    ///
+    /// - The instance is announced, but does not count as healthy yet.
+    /// - The instance was stopped on purpose, and rollouts will soon ignore it.
+    ///
+    /// Neither case applies if a turn, drain or reboot made the instance unavailable.
+    pub(super) fn ends_soon(&self, blocker: &Blocker) -> bool {
+        let Blocker::LastInstance {
+            service,
+            host,
+            health,
+            cause: None,
+            ..
+        } = blocker
+        else {
+            return false;
+        };
+
+        let key = format!("{}/{host}", service.trim_start_matches('/'));
+        let is_soon_forgotten =
+            *health == Health::Stopped && !self.state.is_declared_by_site(host, &key);
+        health.is_announced() || is_soon_forgotten
     }
 
     /// Returns whether the instance `key` runs with values that have halted one of its host's

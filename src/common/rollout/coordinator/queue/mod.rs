@@ -7,6 +7,7 @@
 //! - `safety` decides whether a request may begin despite those disruptions.
 //! - `turns` decides which turns of one rollout may run side by side.
 //! - `voters` keeps a change from costing the cluster's quorum.
+//! - `worker_first` lets a worker try a change before the voters while one voter is down.
 //! - `shortage` keeps as many instances of a service healthy as `minimum` requires.
 //! - `followers` blocks a withdrawal that a load balancer's hook cannot apply.
 //! - `first` holds a change back until the host that its author has chosen has passed.
@@ -37,6 +38,7 @@ mod safety;
 mod shortage;
 mod turns;
 mod voters;
+mod worker_first;
 
 use std::collections::BTreeMap;
 
@@ -389,11 +391,8 @@ impl<'a> Queue<'a> {
             waiter.planned.hook.is_some() || !plan.disruptions.iter().any(is_reboot);
 
         let blocker = self
-            .safety
-            .check_permission(waiter)
-            .or_else(|| first::check(self.state, waiter))
-            .or_else(|| self.safety.check(waiter, &self.disruptions))
-            .or_else(|| primary::check_alone(self.state, waiter, &self.disruptions));
+            .check_request(waiter)
+            .or_else(|| self.check_worker_first(waiter));
         if let Some(blocker) = blocker {
             if waiter.ticket.overtaken >= OVERTAKEN_MAX
                 && reserves_capacity
@@ -424,6 +423,15 @@ impl<'a> Queue<'a> {
                 host: host.to_owned(),
             })
         })
+    }
+
+    /// Returns why `waiter` could not begin even if it were first in the queue.
+    fn check_request(&self, waiter: &Waiter<'a>) -> Option<Blocker> {
+        self.safety
+            .check_permission(waiter)
+            .or_else(|| first::check(self.state, waiter))
+            .or_else(|| self.safety.check(waiter, &self.disruptions))
+            .or_else(|| primary::check_alone(self.state, waiter, &self.disruptions))
     }
 
     /// Returns the host of an earlier request that must go before `waiter`, if any.
@@ -477,7 +485,6 @@ impl<'a> Queue<'a> {
         let awaits_canary = waiter.rank == Rank::Faulty
             && !rollout.is_known_good(wanted)
             && !rollout.has_started(participant, wanted);
-        let awaits_worker = voters::find_silent_voter(self.state, waiter).is_some();
         let goes_first = |host: &str, other: &Participant| {
             let latest = other.latest_view();
             let lacks_change = latest.index < wanted.index && !latest.has_values_of(wanted);
@@ -487,9 +494,6 @@ impl<'a> Queue<'a> {
             match other.priority {
                 Priority::Skipped | Priority::Released => false,
                 _ if self.state.has_primary(host, &other.hook) => false,
-                _ if awaits_worker && !self.state.voters.contains(host) => {
-                    voters::can_try_first(self.state, rollout, (host, other), wanted)
-                }
                 _ if waiter.rank == Rank::Faulty => {
                     awaits_canary && lacks_change && !is_faulty(self.state, rollout, host, other)
                 }
@@ -508,17 +512,18 @@ impl<'a> Queue<'a> {
                 }
             }
         };
-        let can_ask = |host: &str, other: &Participant| {
-            !other.has_turn()
-                && !other.is_stopped
-                && !self.state.is_drained(host)
-                && !self.state.is_silent(host)
-        };
 
         let (host, _) = rollout
             .others(waiter.planned.host)
-            .find(|(host, other)| goes_first(host, other) && can_ask(host, other))?;
+            .find(|(host, other)| goes_first(host, other) && self.can_ask(host, other))?;
         Some(host)
+    }
+
+    /// Returns whether the hook `participant` on `host` is able to request a new turn.
+    fn can_ask(&self, host: &str, participant: &Participant) -> bool {
+        !participant.has_turn()
+            && !self.state.is_drained(host)
+            && !is_stalled(self.state, host, participant)
     }
 
     /// Returns whether letting `later` go first could delay `earlier`. Both are turns or reboots

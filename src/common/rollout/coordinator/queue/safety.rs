@@ -139,7 +139,6 @@ impl<'a> Safety<'a> {
         }
 
         voters::check_live(self.state, waiter)
-            .or_else(|| voters::check_worker_first(self.state, waiter))
             .or_else(|| self.check_updated_hosts(waiter))
             .or_else(|| self.check_instances(planned, &others))
             .or_else(|| self.check_followers(planned, &others))

@@ -315,7 +315,7 @@ impl RaftMember {
                 let store = self.applied.read().expect("no panic").store.clone();
                 self.core.snapshot_received(message, store, self.now);
             }
-            Body::Raft(_) | Body::Forward(_) | Body::StoreHash { .. } => {
+            Body::Raft(_) | Body::Forward(_) | Body::StoreHash { .. } | Body::Leases(_) => {
                 self.core.step(message, self.now);
             }
         }

@@ -5,11 +5,12 @@ use std::sync::RwLockReadGuard;
 use oxetcd_base::access::Principal;
 use oxetcd_base::cluster::Refusal;
 use oxetcd_replication::consensus::input::{DriverRequest, Write};
+use oxetcd_replication::consensus::message::{LeaseRequest, LeaseResponse};
 use oxetcd_replication::consensus::{
     AppliedState, ClusterChange, DriverInput, Refused, Responder, StartedWatch, V2Written,
     V3Written,
 };
-use oxetcd_store::mvcc::{self, Operation};
+use oxetcd_store::mvcc::{self, LeaseId, Operation, Renewals};
 use oxetcd_store::{Command, Interest, Listing, Path, codec};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
@@ -36,6 +37,18 @@ impl Host {
             let command = mvcc::encode(&Principal::Root, operation);
             DriverRequest::Write(Write::new(command, Responder::V3(answer), permit))
         })
+    }
+
+    /// Send a renewal for which the leader writes no entry.
+    pub fn renew(
+        &mut self,
+        id: LeaseId,
+    ) -> Option<oneshot::Receiver<Result<LeaseResponse, Refused>>> {
+        let request = LeaseRequest::Renew(Renewals {
+            caller: Principal::Root,
+            leases: vec![id],
+        });
+        self.send_request(|answer, _| DriverRequest::Leases(request, answer))
     }
 
     /// Send a linearizable read.

@@ -51,6 +51,6 @@ fn list_expired_nodes(store: &Store, now: ClusterTime) -> Vec<Path> {
 
 fn list_expired_leases(store: &Store, now: ClusterTime) -> Vec<LeaseId> {
     let leases = store.leases().all();
-    let expired = leases.filter(|(_, lease)| lease.deadline <= now);
+    let expired = leases.filter(|(_, lease)| lease.latest_deadline(store.clock()) <= now);
     expired.map(|(id, _)| id).collect()
 }

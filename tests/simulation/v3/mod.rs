@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use oxetcd_base::access::Principal;
 use oxetcd_base::access::ranges::KeyRange;
+use oxetcd_replication::consensus::message::LeaseResponse;
 use oxetcd_replication::consensus::{Refused, V3Written};
 use oxetcd_replication::wal::Entry;
 use oxetcd_store::mvcc::{Error, LeaseId, Op, Operation, Range, Revision};
@@ -53,6 +54,7 @@ struct Pending {
 enum Request {
     Write(Operation, oneshot::Receiver<Result<V3Written, Refused>>),
     Read(Range, oneshot::Receiver<Result<(), Refused>>),
+    Renewal(LeaseId, oneshot::Receiver<Result<LeaseResponse, Refused>>),
 }
 
 impl Default for Clients {
@@ -207,6 +209,10 @@ impl Clients {
         }
         let request = if let Operation::Kv(Op::Range(range)) = drawn {
             Request::Read(range, world.hosts[member].barrier()?)
+        } else if let Operation::Renew(id) = drawn
+            && world.random.permille(700)
+        {
+            Request::Renewal(id, world.hosts[member].renew(id)?)
         } else {
             let answer = world.hosts[member].write_v3(&drawn)?;
             Request::Write(drawn, answer)
@@ -246,6 +252,17 @@ impl Clients {
                     }
                     requests::name(operation)
                 }
+                Err(TryRecvError::Empty) if waits => return Ok(Some(pending)),
+                Ok(Err(_)) | Err(_) => "v3 without a response",
+            },
+            Request::Renewal(id, answer) => match answer.try_recv() {
+                Ok(Ok(response)) => match response.leases[0] {
+                    Some(countdown) => {
+                        self.promise(*id, pending.asked, countdown.ttl);
+                        "v3 renewal without the log"
+                    }
+                    None => "v3 renewal that needs the log",
+                },
                 Err(TryRecvError::Empty) if waits => return Ok(Some(pending)),
                 Ok(Err(_)) | Err(_) => "v3 without a response",
             },

@@ -187,13 +187,13 @@ impl Model {
                 self.remove_lease(*id);
                 Ok(Seen::Done)
             }
-            Operation::Maintain => {
-                let all = self.leases.iter().map(|(id, lease)| (lease.deadline, *id));
-                let mut due: Vec<_> = all.filter(|(at, _)| *at <= context.clock).collect();
-                due.sort_unstable();
-                for (_, id) in due {
-                    self.remove_lease(id);
-                    self.expired.insert(id, context.now);
+            Operation::Maintain => Ok(Seen::Done),
+            Operation::Expire { due_by, leases } => {
+                for id in leases {
+                    if (self.leases.get(id)).is_some_and(|lease| lease.deadline <= *due_by) {
+                        self.remove_lease(*id);
+                        self.expired.insert(*id, context.now);
+                    }
                 }
                 Ok(Seen::Done)
             }

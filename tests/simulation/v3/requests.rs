@@ -111,7 +111,10 @@ pub fn name(operation: &Operation) -> &'static str {
         Operation::Kv(_) => "v3 put or deletion",
         Operation::Compact(_) => "v3 compaction",
         Operation::Grant { .. } | Operation::Renew(_) | Operation::Revoke(_) => "v3 lease call",
-        Operation::SetPermission { .. } | Operation::Announce { .. } | Operation::Maintain => {
+        Operation::SetPermission { .. }
+        | Operation::Announce { .. }
+        | Operation::Maintain
+        | Operation::Expire { .. } => {
             unreachable!("no client sends it")
         }
     }

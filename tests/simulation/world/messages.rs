@@ -1,5 +1,7 @@
 //! Delivery of messages.
 
+use oxetcd_replication::consensus::message::LeaseMessage;
+
 use super::*;
 
 impl World {
@@ -104,6 +106,12 @@ impl World {
                     .for_each(|forwarded| self.trace.add(forwarded.id.sequence));
             }
             Body::StoreHash { index, hash } => self.trace.add(index ^ hash),
+            Body::Leases(LeaseMessage::Queries(queries)) => {
+                (queries.iter()).for_each(|query| self.trace.add(query.number));
+            }
+            Body::Leases(LeaseMessage::Responses(responses)) => {
+                (responses.iter()).for_each(|response| self.trace.add(response.number));
+            }
         }
     }
 }

@@ -84,6 +84,9 @@ impl Backup {
     /// Returns the id, the granted TTL in seconds and the remaining time of each lease.
     pub fn leases(&self) -> impl Iterator<Item = (i64, u64, Duration)> {
         let (leases, now) = (self.store.leases().all(), self.store.clock());
-        leases.map(move |(id, lease)| (id, lease.ttl.unsigned_abs(), lease.deadline.since(now)))
+        leases.map(move |(id, lease)| {
+            let left = lease.latest_deadline(now).since(now);
+            (id, lease.ttl.unsigned_abs(), left)
+        })
     }
 }

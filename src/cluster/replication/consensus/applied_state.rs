@@ -1,9 +1,10 @@
 //! The state that every task of this member may read: the applied store and the Raft status.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use oxetcd_base::cluster::{ClusterVersion, MemberId};
+use oxetcd_store::mvcc::LeaseKeeper;
 use oxetcd_store::{ClusterTime, Store};
 
 use super::core::clock::Clock;
@@ -29,6 +30,9 @@ pub struct AppliedState {
     /// The instant from which this process measures monotonic time. Timestamps of type `Duration`
     /// in this state are relative to it.
     pub origin: Instant,
+    /// The renewals that this member has accepted as the leader. The keeper has a lock of its own,
+    /// so that a renewal does not block the readers of the store.
+    lease_keeper: Mutex<LeaseKeeper>,
 }
 
 /// A member's own view of its Raft state and health, as published to other threads.
@@ -118,7 +122,15 @@ impl AppliedState {
             raft_status,
             metrics: Arc::default(),
             origin,
+            lease_keeper: Mutex::default(),
         }
+    }
+
+    /// Locks the deadlines that this member keeps as the leader. The guard blocks the driver, so hold it briefly.
+    pub fn lock_lease_keeper(&self) -> MutexGuard<'_, LeaseKeeper> {
+        self.lease_keeper
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns this member's current estimate of the cluster clock, which follows the leader's

@@ -1,8 +1,10 @@
 //! Creates point-in-time backups of the store, which clients download as snapshot files.
 
+use std::sync::OnceLock;
+
 use bytes::Bytes;
 
-use oxetcd_store::{Store, image};
+use oxetcd_store::{ClusterTime, Store, image};
 
 use super::applied_state::AppliedState;
 use super::response::Position;
@@ -14,6 +16,9 @@ pub struct Backup {
     position: Position,
     meta: SnapshotMeta,
     store: Store,
+    made_at: ClusterTime,
+    /// The store as the file has it. It is prepared on first use, because that visits every lease.
+    prepared: OnceLock<Store>,
 }
 
 impl Backup {
@@ -26,6 +31,8 @@ impl Backup {
                 configuration: applied.configuration.clone(),
             },
             store: applied.store.clone(),
+            made_at: applied.now(),
+            prepared: OnceLock::new(),
         }
     }
 
@@ -36,7 +43,13 @@ impl Backup {
 
     /// Encodes the snapshot file in chunks. This is CPU-intensive, so call it on a thread that serves no requests.
     pub fn pieces(&self) -> impl Iterator<Item = Bytes> {
-        encode_snapshot(&self.meta, image::encode(&self.store))
+        // The log lacks repeated renewals, so a restore would otherwise drop leases that are in use.
+        let store = self.prepared.get_or_init(|| {
+            let mut store = self.store.clone();
+            store.assume_renewals(self.made_at);
+            store
+        });
+        encode_snapshot(&self.meta, image::encode(store))
     }
 
     /// Returns the total length and the chunks of the snapshot file as the v3 API sends it, with

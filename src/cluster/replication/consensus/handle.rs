@@ -17,6 +17,7 @@ use super::backup::Backup;
 use super::change::ClusterChange;
 use super::driver::submissions::submit;
 use super::input::{DriverHealth, DriverInput, DriverRequest, InputSender, StartedWatch, Write};
+use super::message::{LeaseRequest, LeaseResponse};
 use super::metrics::Metrics;
 use super::pending::subscriptions::search_history;
 use super::response::{Refused, Responder, V2Written, V3Written};
@@ -178,6 +179,21 @@ impl Handle {
     pub async fn barrier(&self) -> Result<(), Refused> {
         let (response, receiver) = oneshot::channel();
         submit(&self.inputs, DriverRequest::Barrier(response));
+        receiver.await.unwrap_or(Err(Refused::Stopping))
+    }
+
+    /// Passes a request about leases to the leader, which responds once a quorum has confirmed its
+    /// leadership. Call this only for leases that the store shows as kept by the leader, because a
+    /// member below cluster version 11 does not know the message.
+    ///
+    /// # Errors
+    ///
+    /// - [`Refused::NoLeader`]: there is no leader.
+    /// - [`Refused::Unanswered`], [`Refused::DiskStalled`]: the leader did not respond in time.
+    /// - [`Refused::Stopping`]: the driver has stopped.
+    pub async fn query_leases(&self, request: LeaseRequest) -> Result<LeaseResponse, Refused> {
+        let (response, receiver) = oneshot::channel();
+        submit(&self.inputs, DriverRequest::Leases(request, response));
         receiver.await.unwrap_or(Err(Refused::Stopping))
     }
 

@@ -14,7 +14,7 @@ use oxetcd_base::cluster::{MemberId, Refusal};
 use oxetcd_store::{Event, Interest, Path, Store};
 
 use super::change::ClusterChange;
-use super::message::Message;
+use super::message::{LeaseRequest, LeaseResponse, Message};
 use super::response::{Position, Refused, Responder};
 use crate::wal::{SnapshotMeta, StorageError};
 
@@ -22,7 +22,8 @@ use crate::wal::{SnapshotMeta, StorageError};
 /// is limited:
 ///
 /// - Writes and peer messages each hold a semaphore permit.
-/// - A connection that sends a linearizable read or a watch request waits for the response.
+/// - A connection that sends a linearizable read, a request about leases or a watch request waits
+///   for the response.
 /// - Leadership transfers are retried only at an interval, until they time out.
 /// - I/O results arrive only for work that the driver itself started.
 pub type InputSender = mpsc::UnboundedSender<DriverInput>;
@@ -77,6 +78,11 @@ pub enum DriverRequest {
     /// Respond once this member has applied every entry that was committed when the request
     /// arrived.
     Barrier(oneshot::Sender<Result<(), Refused>>),
+    /// Pass a request about leases to the leader.
+    Leases(
+        LeaseRequest,
+        oneshot::Sender<Result<LeaseResponse, Refused>>,
+    ),
     /// Start a v2 watch.
     Watch {
         /// The key to watch, and whether changes below it count too.

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use oxetcd_base::cluster::MemberId;
+use oxetcd_store::mvcc::{Countdown, LeaseId, Renewals, Revision};
 use oxetcd_store::{ClusterTime, CommandId};
 
 use crate::wal::{Entry, EntryKind, SnapshotMeta};
@@ -14,7 +15,7 @@ pub struct Message {
     pub from: MemberId,
     /// The destination member. The message is dropped if this id is not a current member.
     pub to: MemberId,
-    /// The payload: a Raft message, forwarded commands or a store hash.
+    /// The payload: a Raft message, forwarded commands, a store hash or a message about leases.
     pub body: Body,
 }
 
@@ -36,6 +37,44 @@ pub enum Body {
         /// The store's hash. If the receiver's hash at `index` differs, the stores have diverged.
         hash: u64,
     },
+    /// Queries about leases, or the leader's responses. They need cluster version 11.
+    Leases(LeaseMessage),
+}
+
+/// A message about the leases whose deadlines the leader keeps.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LeaseMessage {
+    Queries(Vec<LeaseQuery>),
+    Responses(Vec<LeaseResponse>),
+}
+
+/// A client's request about leases, which a member passes to the leader.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LeaseQuery {
+    /// The sender's unique number for the query, which the response echoes.
+    pub number: u64,
+    pub request: LeaseRequest,
+}
+
+/// A request about leases that the leader serves without the log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LeaseRequest {
+    /// Renews leases. The result for a lease is `None` if its renewal must go through the log.
+    Renew(Renewals),
+    /// Reads the deadlines of leases. The result for a lease is `None` if it does not exist.
+    Inspect(Vec<LeaseId>),
+}
+
+/// The leader's response to a [`LeaseQuery`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LeaseResponse {
+    pub number: u64,
+    /// The leader's Raft term, for the header of the v3 response.
+    pub term: u64,
+    /// The leader's revision, for the header of the v3 response.
+    pub revision: Revision,
+    /// The result for each lease of the request, in the same order.
+    pub leases: Vec<Option<Countdown>>,
 }
 
 /// A client's write, which a member forwards because only the leader can append to the log.

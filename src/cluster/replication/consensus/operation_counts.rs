@@ -100,7 +100,8 @@ impl OperationCounts {
             | Operation::Renew(_)
             | Operation::SetPermission { .. }
             | Operation::Announce { .. }
-            | Operation::Maintain => return,
+            | Operation::Maintain
+            | Operation::Expire { .. } => return,
         };
 
         durations[usize::from(is_success)].add(took);

@@ -46,7 +46,7 @@ pub fn encode_again(bytes: &mut BytesMut) -> Option<Bytes> {
             })?;
         }
         Kind::Hello => return None,
-        Kind::Raft | Kind::Forward | Kind::StoreHash => {
+        Kind::Raft | Kind::Forward | Kind::StoreHash | Kind::Leases => {
             let body = message::read(frame.kind, frame.body).ok()??;
             put(frame.kind, &|out| message::put(&body, out))?;
         }

@@ -169,7 +169,7 @@ fn append_or_heartbeat(body: &Body) -> Option<&RaftMessage> {
         Body::Raft(raft) if matches!(raft.kind, RaftKind::Append | RaftKind::Heartbeat) => {
             Some(raft)
         }
-        Body::Raft(_) | Body::Forward(_) | Body::StoreHash { .. } => None,
+        Body::Raft(_) | Body::Forward(_) | Body::StoreHash { .. } | Body::Leases(_) => None,
     }
 }
 

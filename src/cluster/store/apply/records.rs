@@ -11,7 +11,8 @@ use oxetcd_fleet::rollout::state::RecordUpdate;
 
 use crate::encoding::delta::{Delta, EXPANDED_BYTES_MAX};
 use crate::migrate::Feature;
-use crate::{Action, Code, Error, Event, FleetDecision, FleetRecords, Path, Store};
+use crate::mvcc::{Lease, LeaseId};
+use crate::{Action, ClusterTime, Code, Error, Event, FleetDecision, FleetRecords, Path, Store};
 
 /// Maximum number of keys to examine below a directory when listing the instances of a service.
 const INSTANCES_MAX: usize = 10_000;
@@ -24,13 +25,19 @@ impl Store {
     /// Lists the keys below `directory` that have a TTL or a lease, from both keyspaces. The
     /// returned keys have no leading slash.
     pub fn list_announced(&self, directory: &str) -> Vec<String> {
-        let announcements = self.list_announcements(directory).into_iter();
-        announcements.map(|announcement| announcement.key).collect()
+        let announcements = self.list_announcements(directory, |_, lease| lease.deadline);
+        (announcements.into_iter())
+            .map(|announcement| announcement.key)
+            .collect()
     }
 
     /// Lists the v2 and v3 keys below `directory` that have a TTL or a lease, with their expiry
-    /// deadlines.
-    pub fn list_announcements(&self, directory: &str) -> Vec<Announcement> {
+    /// deadlines. `find_deadline` returns the deadline of a lease, which the store may not know.
+    pub fn list_announcements(
+        &self,
+        directory: &str,
+        find_deadline: impl Fn(LeaseId, Lease) -> ClusterTime,
+    ) -> Vec<Announcement> {
         let absolute = format!("/{directory}");
         let mut keys = Vec::new();
 
@@ -62,7 +69,8 @@ impl Store {
                 let lease = self.leases().get(version.lease);
                 Announcement {
                     key: key.trim_start_matches('/').to_owned(),
-                    deadline: lease.map_or(0, |lease| lease.deadline.as_nanos()),
+                    deadline: lease
+                        .map_or(0, |lease| find_deadline(version.lease, lease).as_nanos()),
                 }
             }));
         }

@@ -196,7 +196,7 @@ pub fn is_forwardable(body: &[u8]) -> bool {
         [kind::RENEW_KEYS, fields @ ..] => decode_key_renewals(fields).is_ok(),
         [kind::RENEW_LEASES, fields @ ..] => mvcc::Renewals::decode(fields).is_ok(),
         [kind::V3, ..] => mvcc::codec::decode(Reader::new(body))
-            .is_ok_and(|command| command.operation != mvcc::Operation::Maintain),
+            .is_ok_and(|command| !command.operation.is_from_leader()),
         _ => decode_command(body).is_ok_and(|command| command.is_from_client()),
     }
 }

@@ -32,6 +32,7 @@ pub(crate) enum Feature {
     WatchedKeys,
     EventStatuses,
     WriteNotes,
+    NamedExpiries,
 }
 
 impl Feature {
@@ -55,7 +56,9 @@ impl Feature {
             Self::SecretKeys | Self::Sites => ClusterVersion::V7,
             Self::CaRecords | Self::DecisionDeltas | Self::LargeApplies => ClusterVersion::V8,
             Self::SingleKeyApplies => ClusterVersion::V9,
-            Self::WatchedKeys | Self::EventStatuses | Self::WriteNotes => ClusterVersion::V11,
+            Self::WatchedKeys | Self::EventStatuses | Self::WriteNotes | Self::NamedExpiries => {
+                ClusterVersion::V11
+            }
         }
     }
 }

@@ -52,6 +52,8 @@ pub(crate) enum Rule {
     UntrackOnlyErases,
     /// Forgetting an ephemeral worker is routine, so its record displaces none of an operator's actions.
     DeparturesAreRoutine,
+    /// The leader keeps the deadlines of renewed leases, so a lease expires only by a command that names it.
+    LeaderKeepsDeadlines,
 }
 
 impl Rule {
@@ -75,6 +77,7 @@ impl Rule {
             | Self::UndoNamesOmissions
             | Self::ClientsLeaveNoProofs
             | Self::UntrackOnlyErases
+            | Self::LeaderKeepsDeadlines
             | Self::DeparturesAreRoutine => ClusterVersion::V11,
         }
     }

@@ -76,7 +76,8 @@ impl Store {
         // Ignore leases while the cluster waits for its initial voters, because clients cannot
         // renew them yet. The first v3 log entry will restart all their TTLs.
         let has_leases = leases.count() > 0 && !self.is_forming();
-        let has_lease_work = has_leases && (leases.term != term || leases.first_due(now).is_some());
+        let has_lease_work =
+            has_leases && (leases.term != term || self.automatic_expiry(now).is_some());
         has_lease_work
             || !keyspace.is_swept_to(keyspace.compacted)
             || self.automatic_compaction(now).is_some()
@@ -97,7 +98,7 @@ impl Store {
                 self.check_v3_space()?;
                 return self.v3.leases.grant(*id, *ttl, now).map(Reply::Ttl);
             }
-            Operation::Renew(id) => return self.v3.leases.renew(*id, now).map(Reply::Ttl),
+            Operation::Renew(id) => return self.renew_lease(*id).map(Reply::Ttl),
             Operation::Revoke(id) => {
                 self.v3.leases.get(*id).ok_or(Error::LeaseNotFound)?;
                 self.remove_lease(*id);
@@ -117,6 +118,7 @@ impl Store {
                 };
             }
             Operation::Maintain => self.maintain(),
+            Operation::Expire { due_by, leases } => self.expire_leases(leases, *due_by)?,
         }
 
         Ok(Reply::Done)
@@ -144,7 +146,7 @@ impl Store {
     fn maintain(&mut self) {
         let mut removed = 0;
         while removed < EXPIRE_MAX
-            && let Some(id) = self.v3.leases.first_due(self.clock)
+            && let Some(id) = self.automatic_expiry(self.clock)
         {
             removed += self.remove_lease(id).max(1);
         }
@@ -156,6 +158,31 @@ impl Store {
         if let Some(revision) = self.automatic_compaction(self.clock) {
             self.v3.keyspace.compacted = revision;
         }
+    }
+
+    fn expire_leases(&mut self, ids: &[LeaseId], due_by: ClusterTime) -> Result<(), Error> {
+        if !self.accepts(Feature::NamedExpiries) {
+            return Err(Error::NotEnabled);
+        }
+
+        for &id in ids {
+            let lease = self.v3.leases.get(id);
+            if lease.is_some_and(|lease| lease.deadline <= due_by) {
+                self.remove_lease(id);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the next lease that [`Operation::Maintain`] should expire, if any.
+    ///
+    /// Always returns `None` at cluster version 11 or later, where the leader names the leases in
+    /// [`Operation::Expire`].
+    fn automatic_expiry(&self, now: ClusterTime) -> Option<LeaseId> {
+        if self.follows(Rule::LeaderKeepsDeadlines) {
+            return None;
+        }
+        self.v3.leases.first_due(now)
     }
 
     /// Returns the revision up to which [`Operation::Maintain`] should compact, if any.

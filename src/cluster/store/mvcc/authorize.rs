@@ -56,7 +56,8 @@ impl Store {
                 Operation::Compact(_)
                 | Operation::SetPermission { .. }
                 | Operation::Announce { .. }
-                | Operation::Maintain => false,
+                | Operation::Maintain
+                | Operation::Expire { .. } => false,
             };
 
         if !is_permitted {

@@ -9,9 +9,10 @@ use oxetcd_base::access::hosts::{HostIdentity, KeyId};
 use oxetcd_base::access::ranges::{KeyRange, Permission};
 
 use super::{
-    Compare, Delete, Op, Operand, Operation, Put, Range, Relation, SortOrder, SortTarget,
+    Compare, Delete, LeaseId, Op, Operand, Operation, Put, Range, Relation, SortOrder, SortTarget,
     Submission, Txn,
 };
+use crate::ClusterTime;
 use crate::encoding::binary::{
     Malformed, Reader, put_bytes, put_length, put_member_id, put_number,
 };
@@ -34,6 +35,7 @@ mod kind {
     pub(super) const SET_PERMISSION: u8 = 9;
     pub(super) const ANNOUNCE: u8 = 10;
     pub(super) const MAINTAIN: u8 = 11;
+    pub(super) const EXPIRE: u8 = 12;
 }
 
 /// Encodes an operation and its caller as the body of a log command.
@@ -69,6 +71,11 @@ pub fn encode(caller: &Principal, operation: &Operation) -> Bytes {
             }
         }
         Operation::Maintain => out.push(kind::MAINTAIN),
+        Operation::Expire { due_by, leases } => {
+            out.push(kind::EXPIRE);
+            put_number(out, due_by.as_nanos());
+            put_lease_ids(out, leases);
+        }
     }
     body.into()
 }
@@ -135,6 +142,10 @@ fn operation(reader: &mut Reader<'_>) -> Result<Operation, Malformed> {
             url: (reader.flag()?.then(|| reader.text()).transpose()?).map(str::to_owned),
         },
         kind::MAINTAIN => Operation::Maintain,
+        kind::EXPIRE => Operation::Expire {
+            due_by: ClusterTime::from_nanos(reader.number()?),
+            leases: lease_ids(reader)?,
+        },
         kind => Operation::Kv(op(kind, reader, 0)?),
     })
 }
@@ -272,6 +283,17 @@ pub(super) fn integer(reader: &mut Reader<'_>) -> Result<i64, Malformed> {
     reader.number().map(u64::cast_signed)
 }
 
+pub(super) fn put_lease_ids(out: &mut Vec<u8>, ids: &[LeaseId]) {
+    put_length(out, ids.len());
+    for id in ids {
+        put_integer(out, *id);
+    }
+}
+
+pub(super) fn lease_ids(reader: &mut Reader<'_>) -> Result<Vec<LeaseId>, Malformed> {
+    (0..reader.length()?).map(|_| integer(reader)).collect()
+}
+
 pub(super) fn put_range(out: &mut Vec<u8>, range: &KeyRange) {
     put_bytes(out, &range.key);
     put_bytes(out, &range.end);
@@ -288,7 +310,7 @@ pub(super) fn permission(reader: &mut Reader<'_>) -> Result<Permission, Malforme
     Permission::from_number(reader.byte()?.into()).ok_or(Malformed("unknown permission"))
 }
 
-fn one_of<T: Copy>(variants: &[T], reader: &mut Reader<'_>) -> Result<T, Malformed> {
+pub(super) fn one_of<T: Copy>(variants: &[T], reader: &mut Reader<'_>) -> Result<T, Malformed> {
     let found = variants.get(usize::from(reader.byte()?));
     found
         .copied()

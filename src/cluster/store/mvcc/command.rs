@@ -10,6 +10,7 @@ use oxetcd_base::cluster::MemberId;
 
 use super::range::LONG_KEYS;
 use super::{KeyValue, LeaseId, Range, RangeView, Revision};
+use crate::ClusterTime;
 
 /// An operation in the Raft log, with its caller. Permissions are checked when the entry is
 /// applied, so that a lagging member cannot allow the operation under outdated access rules.
@@ -50,11 +51,19 @@ pub enum Operation {
         member: MemberId,
         url: Option<String>,
     },
-    /// Expires leases, and frees the memory of compacted key versions. Below cluster version 4,
-    /// also runs the automatic compaction.
+    /// Frees the memory of compacted key versions. Below cluster version 11, also expires leases.
+    /// Below cluster version 4, also runs the automatic compaction.
     ///
     /// One `Maintain` does only a limited amount of each task. Only the leader proposes it.
     Maintain,
+    /// Removes the leases that the leader has found expired at the time `due_by`, and their keys.
+    /// Skips a lease whose recorded deadline is later, because an entry in between has renewed it.
+    ///
+    /// Only the leader proposes it, from cluster version 11 on.
+    Expire {
+        due_by: ClusterTime,
+        leases: Vec<LeaseId>,
+    },
 }
 
 /// An operation on keys, alone or in a transaction.
@@ -173,6 +182,11 @@ impl OpResult {
 }
 
 impl Operation {
+    /// Returns whether only the leader may propose the operation.
+    pub(crate) fn is_from_leader(&self) -> bool {
+        matches!(self, Self::Maintain | Self::Expire { .. })
+    }
+
     /// Returns whether the operation may store new data.
     pub fn needs_space(&self) -> bool {
         matches!(self, Self::Grant { .. })

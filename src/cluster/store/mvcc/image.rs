@@ -16,8 +16,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::codec::{integer, permission, put_integer, put_range, range};
-use super::lease::{Lease, TTL_MAX, TTL_MIN};
+use super::codec::{integer, one_of, permission, put_integer, put_range, range};
+use super::lease::{Lease, LeaseState, TTL_MAX, TTL_MIN};
 use super::{KeyValue, LeaseId, Revision, State};
 use crate::ClusterTime;
 use crate::encoding::binary::{
@@ -175,7 +175,7 @@ impl Record<'_> {
                 put_integer(out, *id);
                 put_integer(out, lease.ttl);
                 put_number(out, lease.deadline.as_nanos());
-                out.push(lease.is_extended.into());
+                out.push(lease.state as u8);
             }
             Self::Version(version) => {
                 out.push(kind::VERSION);
@@ -257,7 +257,7 @@ impl Decoder {
         let lease = Lease {
             ttl: integer(reader)?,
             deadline: ClusterTime::from_nanos(reader.number()?),
-            is_extended: reader.flag()?,
+            state: one_of(&LeaseState::ALL, reader)?,
         };
         check(id != 0 && (TTL_MIN..=TTL_MAX).contains(&lease.ttl))?;
 

@@ -25,19 +25,57 @@ const LEASE_BYTES: usize = 128;
 pub struct Lease {
     /// The granted TTL, in seconds.
     pub ttl: i64,
+    /// The deadline that the log records. If the lease [is kept by the
+    /// leader](Lease::is_kept_by_leader), the actual deadline may be later.
     pub deadline: ClusterTime,
-    /// Whether a leader change has restarted the TTL since the last renewal. That happens at most
-    /// once per renewal, so that repeated elections cannot keep a dead client's lease alive.
-    pub(super) is_extended: bool,
+    pub(super) state: LeaseState,
+}
+
+/// The meaning of a lease's recorded deadline. Snapshots and hashes contain these numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub(super) enum LeaseState {
+    /// The deadline is exact, and the next leader restarts the TTL.
+    Recorded = 0,
+    /// A leader change has restarted the TTL since the last renewal. That happens at most once per
+    /// renewal, so that repeated elections cannot keep a dead client's lease alive.
+    Extended = 1,
+    /// The leader may have accepted later renewals without the log. The next leader restarts the
+    /// TTL, which covers them. This state needs cluster version 11.
+    KeptByLeader = 2,
+}
+
+impl LeaseState {
+    /// All states. Each one's position is its number.
+    pub(super) const ALL: [Self; 3] = [Self::Recorded, Self::Extended, Self::KeptByLeader];
 }
 
 impl Lease {
-    fn starting(ttl: i64, now: ClusterTime) -> Self {
+    fn starting(ttl: i64, now: ClusterTime, state: LeaseState) -> Self {
         Self {
             ttl,
             deadline: now.plus(Duration::from_secs(ttl.unsigned_abs())),
-            is_extended: false,
+            state,
         }
+    }
+
+    /// Returns whether only the leader knows the deadline, because it accepts renewals without the log.
+    pub fn is_kept_by_leader(self) -> bool {
+        self.state == LeaseState::KeptByLeader
+    }
+
+    /// Returns the latest deadline that the renewals up to the time `now` can have given the lease.
+    pub fn latest_deadline(self, now: ClusterTime) -> ClusterTime {
+        if self.is_kept_by_leader() {
+            self.deadline.max(self.deadline_from(now))
+        } else {
+            self.deadline
+        }
+    }
+
+    /// Returns the deadline that a renewal at the time `start` sets.
+    pub(super) fn deadline_from(self, start: ClusterTime) -> ClusterTime {
+        Self::starting(self.ttl, start, self.state).deadline
     }
 
     pub(super) fn hash(self, id: LeaseId) -> u64 {
@@ -45,7 +83,7 @@ impl Lease {
             id.cast_unsigned(),
             self.ttl.cast_unsigned(),
             self.deadline.as_nanos(),
-            self.is_extended.into(),
+            self.state as u64,
         ])
     }
 }
@@ -72,8 +110,14 @@ impl Leases {
         self.by_id.iter().map(|(id, lease)| (*id, *lease))
     }
 
-    pub fn by_deadline(&self) -> impl Iterator<Item = LeaseId> {
-        self.deadlines.iter().map(|(_, id)| *id)
+    /// Returns the recorded deadlines from `start` up to and including `end`, in order.
+    pub(super) fn deadlines_between(
+        &self,
+        start: ClusterTime,
+        end: ClusterTime,
+    ) -> impl Iterator<Item = (ClusterTime, LeaseId)> {
+        let from_start = self.deadlines.range((start, LeaseId::MIN)..).copied();
+        from_start.take_while(move |(deadline, _)| *deadline <= end)
     }
 
     pub fn count(&self) -> usize {
@@ -107,14 +151,19 @@ impl Leases {
         }
 
         let ttl = ttl.max(TTL_MIN);
-        self.set(id, Some(Lease::starting(ttl, now)));
+        self.set(id, Some(Lease::starting(ttl, now, LeaseState::Recorded)));
         Ok(ttl)
     }
 
     /// Restarts a lease's countdown at `now`, and returns its TTL.
-    pub(super) fn renew(&mut self, id: LeaseId, now: ClusterTime) -> Result<i64, Error> {
+    pub(super) fn renew(
+        &mut self,
+        id: LeaseId,
+        now: ClusterTime,
+        state: LeaseState,
+    ) -> Result<i64, Error> {
         let ttl = self.get(id).ok_or(Error::LeaseNotFound)?.ttl;
-        self.set(id, Some(Lease::starting(ttl, now)));
+        self.set(id, Some(Lease::starting(ttl, now, state)));
         Ok(ttl)
     }
 
@@ -128,12 +177,11 @@ impl Leases {
             return;
         }
 
-        for (id, lease) in self.clone().all().filter(|(_, lease)| !lease.is_extended) {
-            let extended = Lease {
-                is_extended: true,
-                ..Lease::starting(lease.ttl, now)
-            };
-            self.set(id, Some(extended));
+        for (id, lease) in self.clone().all() {
+            if lease.state != LeaseState::Extended {
+                let extended = Lease::starting(lease.ttl, now, LeaseState::Extended);
+                self.set(id, Some(extended));
+            }
         }
     }
 
@@ -142,8 +190,18 @@ impl Leases {
     pub(super) fn allow_extensions(&mut self) {
         self.term = 0;
         for (id, mut lease) in self.clone().all() {
-            lease.is_extended = false;
+            lease.state = LeaseState::Recorded;
             self.set(id, Some(lease));
+        }
+    }
+
+    /// Records the [latest deadline](Lease::latest_deadline) of each lease.
+    pub(super) fn assume_renewals(&mut self, now: ClusterTime) {
+        for (id, mut lease) in self.clone().all() {
+            if lease.is_kept_by_leader() {
+                lease.deadline = lease.latest_deadline(now);
+                self.set(id, Some(lease));
+            }
         }
     }
 

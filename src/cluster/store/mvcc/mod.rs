@@ -8,6 +8,7 @@
 //! - `keyspace`: the versions of keys, and compaction.
 //! - `range`: range reads.
 //! - `lease`: leases and their deadlines.
+//! - `keeper`: the leader's decisions on renewals without the log, and on expiries.
 //! - `load`: importing from etcd.
 //! - `apply`, `txn`, `renewals`: applying commands. Changing how a command is applied needs a new
 //!   cluster version.
@@ -24,6 +25,7 @@ mod command;
 mod cursor;
 mod error;
 pub(super) mod image;
+mod keeper;
 mod keyspace;
 mod lease;
 mod load;
@@ -51,9 +53,10 @@ pub use command::{
 };
 pub use cursor::{Chunk, Progress, RangeCursor};
 pub use error::Error;
+pub use keeper::{Countdown, LeaseKeeper};
 pub use keyspace::{KeyValue, Keyspace, Revision};
-pub use lease::LeaseId;
 pub(crate) use lease::Leases;
+pub use lease::{Lease, LeaseId};
 pub use range::{Range, RangeResult, RangeView, SortOrder, SortTarget};
 pub use validate::total_ops_max;
 pub use watch::{Notice, WatchError, WatchEvent, WatchSpec, WatchStream};

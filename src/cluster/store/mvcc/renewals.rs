@@ -1,4 +1,4 @@
-//! Renews v3 leases in batches or by key. An ordinary renewal names a single lease by its ID.
+//! Renews v3 leases through the log: by ID, in batches or by key. `keeper` has the renewals without the log.
 //!
 //! - A batch renews many leases in one log entry, and needs cluster version 4 or later.
 //! - A renewal by key renews the lease that the key is attached to.
@@ -9,11 +9,12 @@ use oxetcd_base::access::Principal;
 use oxetcd_base::access::ranges::Permission;
 use oxetcd_fleet::renewal::Renewal;
 
-use super::codec::{caller, integer, put_caller, put_integer};
+use super::codec::{caller, lease_ids, put_caller, put_lease_ids};
+use super::lease::LeaseState;
 use super::{Error, LeaseId, Renewals, Reply};
-use crate::encoding::binary::{Malformed, Reader, put_length};
+use crate::encoding::binary::{Malformed, Reader};
 use crate::encoding::kind;
-use crate::migrate::Feature;
+use crate::migrate::{Feature, Rule};
 use crate::{ClusterTime, CommandId, Store};
 
 impl Renewals {
@@ -21,25 +22,37 @@ impl Renewals {
     pub fn encode(&self) -> Bytes {
         let mut body = vec![kind::RENEW_LEASES];
         put_caller(&mut body, &self.caller);
-        put_length(&mut body, self.leases.len());
-        for id in &self.leases {
-            put_integer(&mut body, *id);
-        }
+        put_lease_ids(&mut body, &self.leases);
         body.into()
     }
 
     /// Decodes a batch of renewals. `fields` is the log entry's body without its leading type tag.
-    pub(crate) fn decode(fields: &[u8]) -> Result<Self, Malformed> {
+    pub fn decode(fields: &[u8]) -> Result<Self, Malformed> {
         let mut reader = Reader::new(fields);
         let caller = caller(&mut reader)?;
-        let leases = (0..reader.length()?).map(|_| integer(&mut reader));
-        let leases = leases.collect::<Result<_, _>>()?;
+        let leases = lease_ids(&mut reader)?;
         reader.end()?;
         Ok(Self { caller, leases })
     }
 }
 
 impl Store {
+    /// Records a renewal of a lease, and returns its TTL.
+    pub(super) fn renew_lease(&mut self, id: LeaseId) -> Result<i64, Error> {
+        let state = if self.follows(Rule::LeaderKeepsDeadlines) {
+            LeaseState::KeptByLeader
+        } else {
+            LeaseState::Recorded
+        };
+        self.v3.leases.renew(id, self.clock, state)
+    }
+
+    /// Restarts the TTL of each lease that the leader may have renewed without the log until `now`.
+    /// Call this only on a copy for a backup, because it is not part of applying the log.
+    pub fn assume_renewals(&mut self, now: ClusterTime) {
+        self.v3.leases.assume_renewals(now);
+    }
+
     /// Fails unless the cluster version supports batched renewals and the caller may renew all of the leases.
     pub fn authorize_renewals(&self, renewals: &Renewals) -> Result<(), Error> {
         if !self.accepts(Feature::LeaseRenewals) {
@@ -82,7 +95,7 @@ impl Store {
         // In the opposite order, an election that is already over would count against this renewal,
         // and the next election would not restart the TTL.
         self.v3.leases.enter_term(term, self.clock);
-        self.v3.leases.renew(lease, self.clock).ok()
+        self.renew_lease(lease).ok()
     }
 
     /// Applies a log entry with a batch of renewals. Returns `None` if a command with this `id` was already applied.
@@ -98,7 +111,7 @@ impl Store {
             self.v3.leases.enter_term(term, self.clock);
             for id in &renewals.leases {
                 // Ignore the error of a lease that no longer exists, so that the other leases are still renewed.
-                let _ = self.v3.leases.renew(*id, self.clock);
+                let _ = self.renew_lease(*id);
             }
             Ok(Reply::Done)
         })

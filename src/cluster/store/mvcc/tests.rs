@@ -1,5 +1,7 @@
 //! The v3 state on one store. `tests/simulation` compares it with a model under faults.
 
+mod keeper;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::task::Waker;
@@ -27,6 +29,7 @@ struct Run {
     store: Store,
     now: ClusterTime,
     term: u64,
+    keeper: LeaseKeeper,
 }
 
 impl Run {
@@ -35,6 +38,7 @@ impl Run {
             store: Store::new(LIMITS).at_latest_version(),
             now: ClusterTime::ZERO,
             term: 1,
+            keeper: LeaseKeeper::default(),
         }
     }
 
@@ -91,7 +95,20 @@ impl Run {
             self.ok(Operation::Maintain);
             steps += 1;
         }
+
+        self.keeper.enter_term(self.term);
+        while let Some(expiry) = self.keeper.choose_expiry(&self.store, self.now) {
+            self.ok(expiry);
+            steps += 1;
+        }
         steps
+    }
+
+    /// Returns the leases in the order of their recorded deadlines.
+    fn list_leases(&self) -> Vec<LeaseId> {
+        let mut leases = Vec::from_iter(self.store.leases().all());
+        leases.sort_by_key(|(_, lease)| lease.deadline);
+        leases.into_iter().map(|(id, _)| id).collect()
     }
 
     fn read(&self, revision: Revision) -> Result<Vec<Arc<KeyValue>>, Error> {
@@ -235,9 +252,9 @@ fn leases_are_renewed_together_from_cluster_version_4_on() {
     );
     run.store.upgrade(ClusterVersion::V4);
     assert_eq!(run.renew(&Principal::Root, &[2, -9, 1]), Ok(()));
-    assert!(run.store.leases().by_deadline().eq([3, 1, 2]));
+    assert_eq!(run.list_leases(), [3, 1, 2]);
     run.pass(9);
-    assert!(run.store.leases().by_deadline().eq([1, 2]));
+    assert_eq!(run.list_leases(), [1, 2]);
 }
 
 #[test]
@@ -524,6 +541,11 @@ fn operations() -> impl Strategy<Value = Operation> {
         1 => (1..3i64).prop_map(Operation::Revoke),
         1 => (0..20i64).prop_map(Operation::Compact),
         1 => Just(Operation::Maintain),
+        1 => (1..3i64).prop_map(Operation::Renew),
+        1 => (1..3i64).prop_map(|id| Operation::Expire {
+            due_by: ClusterTime::from_nanos(20_000_000_000),
+            leases: vec![id],
+        }),
     ]
 }
 

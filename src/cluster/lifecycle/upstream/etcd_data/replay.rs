@@ -196,7 +196,8 @@ impl Replay {
             | Operation::Renew(_)
             | Operation::SetPermission { .. }
             | Operation::Announce { .. }
-            | Operation::Maintain => true,
+            | Operation::Maintain
+            | Operation::Expire { .. } => true,
         }
     }
 

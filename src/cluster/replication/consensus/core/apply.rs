@@ -227,7 +227,7 @@ impl Applier {
         read(&self.read().store)
     }
 
-    fn read(&self) -> RwLockReadGuard<'_, AppliedState> {
+    pub(super) fn read(&self) -> RwLockReadGuard<'_, AppliedState> {
         self.applied
             .read()
             .unwrap_or_else(std::sync::PoisonError::into_inner)

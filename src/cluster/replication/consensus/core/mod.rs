@@ -14,6 +14,7 @@ mod duplicates;
 mod elections;
 pub(super) mod hashes;
 mod history;
+mod leases;
 mod lost_entries;
 mod members;
 mod missing_voters;
@@ -29,7 +30,7 @@ mod transfer;
 mod work;
 
 use std::cmp::Ordering;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, RwLock, RwLockReadGuard};
 use std::time::Duration;
 
@@ -49,6 +50,7 @@ use super::error::StartError;
 use super::input::{DriverRequest, InputSender, WatchTask};
 use super::message::{Body, Message, RaftKind};
 use super::metrics::Metrics;
+use super::pending::lease_queries::PendingLeaseQueries;
 use super::pending::member_changes::Changes;
 use super::pending::reads::PendingReads;
 use super::pending::ready::PendingReadies;
@@ -74,6 +76,9 @@ pub struct Core {
     applier: Applier,
     writes: PendingWrites,
     reads: PendingReads,
+    lease_queries: PendingLeaseQueries,
+    /// The queries about leases that this member has received as the leader, oldest first.
+    unconfirmed_queries: VecDeque<leases::UnconfirmedQueries>,
     changes: Changes,
     pending_readies: PendingReadies,
     disk: disk::DiskWatch,
@@ -186,6 +191,8 @@ impl Core {
             clock,
             writes: PendingWrites::new(&settings),
             reads: PendingReads::new(&settings),
+            lease_queries: PendingLeaseQueries::new(&settings),
+            unconfirmed_queries: VecDeque::new(),
             changes: Changes::new(settings.cluster),
             pending_readies: PendingReadies::default(),
             disk: disk::DiskWatch::new(hard_state.commit),
@@ -241,6 +248,9 @@ impl Core {
         match request {
             DriverRequest::Write(write) => self.write(write, now),
             DriverRequest::Barrier(response) => self.reads.add(response, now),
+            DriverRequest::Leases(request, response) => {
+                self.lease_queries.add(request, response, now)
+            }
             DriverRequest::Watch {
                 interest,
                 stream,
@@ -345,6 +355,7 @@ impl Core {
             }
             // Drop the commands, because this member does not lead. The sender retries with the new leader.
             Body::Forward(_) => {}
+            Body::Leases(leases) => self.take_lease_message(message.from, leases, now),
             Body::StoreHash { index, hash } => {
                 let members = self.count_members();
                 let agreement = self.hashes.add_other(message.from, (index, hash), members);
@@ -455,9 +466,10 @@ impl Core {
         }
 
         let (term, reading) = (self.term(), self.stamp(until));
-        let has_due_work = self.applier.with_store(|store| {
+        let has_due_work = self.with_keeper(|keeper, store| {
             store.next_deadline().is_some_and(|first| first <= reading)
                 || store.needs_maintenance(term, reading)
+                || keeper.has_work(store, reading)
         });
         !has_due_work && self.full_quorum_size().is_none()
     }
@@ -638,6 +650,9 @@ impl Core {
         self.clock_proposed = None;
         self.maintenance_proposed = None;
         self.maintained_revision = None;
+        // Free the renewals of an earlier term, because a follower never uses the keeper.
+        self.with_keeper(|keeper, _| keeper.enter_term(term));
+        self.lease_queries.resend_all();
         self.forward_retries(now);
     }
 }

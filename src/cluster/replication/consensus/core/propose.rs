@@ -216,6 +216,8 @@ impl Core {
             return;
         }
 
+        self.propose_lease_expiry(now);
+
         let term = self.term();
         let reading = self.stamp(now);
         let compaction = self.choose_compaction(reading).map(Operation::Compact);

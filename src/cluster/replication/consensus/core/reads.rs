@@ -40,14 +40,15 @@ impl Core {
         can_query.then_some(due)
     }
 
-    /// Refuses the reads that have timed out. While writes are arriving, also schedules a
-    /// measurement of the round-trip time to a quorum.
+    /// Refuses the reads and lease queries that have timed out. While writes are arriving, also
+    /// schedules a measurement of the round-trip time to a quorum.
     pub(super) fn tick_reads(&mut self, now: Duration) {
         let reason = match (self.leader(), self.raft_status.disk) {
             (None, _) => Refused::NoLeader,
             (Some(_), DiskStatus::Stalled) => Refused::DiskStalled,
             (Some(_), DiskStatus::Working | DiskStatus::Full) => Refused::Unanswered,
         };
+        self.lease_queries.tick(now, reason);
         let expired = self.reads.expire(now, reason);
         match self.leader() {
             Some(_) => self.metrics.slow_reads.add(expired),

@@ -26,6 +26,7 @@ impl Core {
         self.propose_change(now);
         self.propose_due(now);
         self.notify_commit(now);
+        self.send_lease_queries(now);
         self.query_commit(now);
 
         let mut work = Work::default();
@@ -40,7 +41,10 @@ impl Core {
             // Respond to waiting reads only when no other work is left. Responding wakes client
             // threads, which would compete for the CPU and delay the next read-index query.
             self.reads.release(self.applied_index());
-            return None;
+            self.respond_to_lease_queries(now);
+            if self.outgoing.is_empty() {
+                return None;
+            }
         }
 
         work.write = work.write.or_else(|| self.write_commit(now));

@@ -210,6 +210,6 @@ impl Outbox for Peers {
 fn is_snapshot(body: &Body) -> bool {
     match body {
         Body::Raft(raft) => raft.kind == RaftKind::Snapshot,
-        Body::Forward(_) | Body::StoreHash { .. } => false,
+        Body::Forward(_) | Body::StoreHash { .. } | Body::Leases(_) => false,
     }
 }

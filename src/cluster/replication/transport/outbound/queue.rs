@@ -98,7 +98,7 @@ fn is_urgent(body: &Body) -> bool {
     match body {
         Body::Raft(raft) => raft.kind != RaftKind::Append,
         Body::StoreHash { .. } => true,
-        Body::Forward(_) => false,
+        Body::Forward(_) | Body::Leases(_) => false,
     }
 }
 

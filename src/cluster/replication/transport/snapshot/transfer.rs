@@ -116,7 +116,7 @@ pub(in crate::transport) fn index(message: &Message) -> u64 {
 fn snapshot_message(message: &Message) -> Option<&RaftMessage> {
     match &message.body {
         Body::Raft(raft) => Some(raft),
-        Body::Forward(_) | Body::StoreHash { .. } => None,
+        Body::Forward(_) | Body::StoreHash { .. } | Body::Leases(_) => None,
     }
 }
 

@@ -1,6 +1,6 @@
 //! Bounds-checked reading of a peer's bytes. No length is used for an allocation before it is checked.
 
-use bytes::{Buf, Bytes};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 /// A payload of at least this many bytes may stay a slice of its frame.
 const SLICE_BYTES_MIN: usize = 16 * 1024;
@@ -20,6 +20,17 @@ pub(in crate::transport) enum Malformed {
     /// A value that no member sends.
     #[error("{0}")]
     Impossible(&'static str),
+}
+
+/// Appends a length and the bytes, as [`Cursor::bytes`] reads them.
+pub(super) fn put_bytes(bytes: &[u8], out: &mut BytesMut) {
+    put_length(bytes.len(), out);
+    out.put_slice(bytes);
+}
+
+/// Appends a length. One that does not fit in four bytes makes a frame that is too large, which is refused when sending.
+pub(super) fn put_length(length: usize, out: &mut BytesMut) {
+    out.put_u32_le(u32::try_from(length).unwrap_or(u32::MAX));
 }
 
 /// Reads the body of one frame from front to back.

@@ -73,6 +73,7 @@ pub(in crate::transport) fn put_message(body: &Body, out: &mut BytesMut) -> Resu
         Body::StoreHash { index, hash } => put(Kind::StoreHash, out, |out| {
             message::put_store_hash(*index, *hash, out);
         }),
+        Body::Leases(_) => put(Kind::Leases, out, |out| message::put(body, out)),
     }
 }
 

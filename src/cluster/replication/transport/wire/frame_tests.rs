@@ -101,7 +101,7 @@ fn many_forwarded_commands_take_several_frames() {
     assert_eq!((messages.len(), error), (4, None));
     let received = messages.into_iter().flat_map(|body| match body {
         Body::Forward(part) => part,
-        Body::Raft(_) | Body::StoreHash { .. } => Vec::new(),
+        Body::Raft(_) | Body::StoreHash { .. } | Body::Leases(_) => Vec::new(),
     });
     assert_eq!(received.collect::<Vec<_>>(), list);
 }

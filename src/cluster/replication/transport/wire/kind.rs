@@ -31,10 +31,12 @@ pub(in crate::transport) enum Kind {
     Request,
     /// The response to [`Kind::Request`].
     Answer,
+    /// Queries about leases, or the leader's responses.
+    Leases,
 }
 
 /// All kinds. The number of a kind in a frame is its position here, from 1.
-const KINDS: [Kind; 14] = [
+const KINDS: [Kind; 15] = [
     Kind::Hello,
     Kind::Accepted,
     Kind::Refused,
@@ -49,6 +51,7 @@ const KINDS: [Kind; 14] = [
     Kind::Failed,
     Kind::Request,
     Kind::Answer,
+    Kind::Leases,
 ];
 
 impl Kind {
@@ -76,7 +79,8 @@ impl Kind {
             | Self::Chunk
             | Self::Failed
             | Self::Request
-            | Self::Answer => false,
+            | Self::Answer
+            | Self::Leases => false,
         }
     }
 }
@@ -91,6 +95,6 @@ mod tests {
             assert_eq!(Kind::from_number(kind.to_number()), Some(kind));
         }
         assert_eq!(Kind::from_number(0), None);
-        assert_eq!(Kind::from_number(15), None);
+        assert_eq!(Kind::from_number(16), None);
     }
 }

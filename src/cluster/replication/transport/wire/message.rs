@@ -9,8 +9,9 @@ use bytes::{BufMut, Bytes, BytesMut};
 use oxetcd_base::cluster::MemberId;
 use oxetcd_store::{ClusterTime, CommandId};
 
-use super::cursor::{Cursor, Malformed};
+use super::cursor::{Cursor, Malformed, put_bytes, put_length};
 use super::kind::Kind;
+use super::leases;
 use crate::consensus::message::{Body, Forwarded, RaftKind, RaftMessage};
 use crate::wal::{Configuration, Entry, EntryKind, SnapshotMeta};
 
@@ -38,6 +39,7 @@ pub(in crate::transport) fn weight(body: &Body) -> usize {
         }
         Body::Forward(list) => list.iter().map(forwarded_weight).sum(),
         Body::StoreHash { .. } => 16,
+        Body::Leases(message) => leases::weight(message),
     }
 }
 
@@ -52,6 +54,7 @@ pub(in crate::transport) fn put(body: &Body, out: &mut BytesMut) {
         Body::Raft(raft) => put_raft(raft, out),
         Body::Forward(list) => put_forward(list, out),
         Body::StoreHash { index, hash } => put_store_hash(*index, *hash, out),
+        Body::Leases(message) => leases::put(message, out),
     }
 }
 
@@ -146,6 +149,7 @@ pub(in crate::transport) fn read(kind: Kind, body: Bytes) -> Result<Option<Body>
             index: cursor.u64()?,
             hash: cursor.u64()?,
         },
+        Kind::Leases => Body::Leases(leases::read(&mut cursor)?),
         Kind::Hello
         | Kind::Accepted
         | Kind::Refused
@@ -335,16 +339,6 @@ fn meta(cursor: &mut Cursor) -> Result<SnapshotMeta, Malformed> {
 fn ids(cursor: &mut Cursor) -> Result<Vec<u64>, Malformed> {
     let count = cursor.count(8)?;
     (0..count).map(|_| cursor.u64()).collect()
-}
-
-fn put_bytes(bytes: &[u8], out: &mut BytesMut) {
-    put_length(bytes.len(), out);
-    out.put_slice(bytes);
-}
-
-/// Appends a length. One that does not fit in four bytes makes a frame that is too large, which is refused when sending.
-fn put_length(length: usize, out: &mut BytesMut) {
-    out.put_u32_le(u32::try_from(length).unwrap_or(u32::MAX));
 }
 
 /// The number of each kind; a number is never reused.

@@ -1,7 +1,11 @@
 use proptest::collection::vec;
 use proptest::prelude::*;
 
+use oxetcd_base::access::Principal;
+use oxetcd_store::mvcc::{Countdown, Renewals};
+
 use super::*;
+use crate::consensus::message::{LeaseMessage, LeaseQuery, LeaseRequest, LeaseResponse};
 
 /// Returns a term, an index or a clock reading.
 fn any_number() -> impl Strategy<Value = u64> {
@@ -14,6 +18,7 @@ fn kind(body: &Body) -> Kind {
         Body::Raft(_) => Kind::Raft,
         Body::Forward(_) => Kind::Forward,
         Body::StoreHash { .. } => Kind::StoreHash,
+        Body::Leases(_) => Kind::Leases,
     }
 }
 
@@ -114,11 +119,45 @@ fn any_forwarded() -> impl Strategy<Value = Forwarded> {
     })
 }
 
+fn any_lease_message() -> impl Strategy<Value = LeaseMessage> {
+    let query = (any::<(u64, bool)>(), vec(any::<i64>(), 0..4));
+    let query = query.prop_map(|((number, renews), leases)| {
+        let request = if renews {
+            let caller = Principal::Root;
+            LeaseRequest::Renew(Renewals { caller, leases })
+        } else {
+            LeaseRequest::Inspect(leases)
+        };
+        LeaseQuery { number, request }
+    });
+
+    let countdown = any::<(i64, u64)>().prop_map(|(ttl, nanos)| Countdown {
+        ttl,
+        deadline: ClusterTime::from_nanos(nanos),
+    });
+    let response = (
+        any::<(u64, u64, i64)>(),
+        vec(prop::option::of(countdown), 0..4),
+    );
+    let response = response.prop_map(|((number, term, revision), leases)| LeaseResponse {
+        number,
+        term,
+        revision,
+        leases,
+    });
+
+    prop_oneof![
+        vec(query, 0..3).prop_map(LeaseMessage::Queries),
+        vec(response, 0..3).prop_map(LeaseMessage::Responses),
+    ]
+}
+
 pub(in crate::transport) fn any_body() -> impl Strategy<Value = Body> {
     prop_oneof![
         4 => any_raft().prop_map(Body::Raft),
         1 => vec(any_forwarded(), 0..5).prop_map(Body::Forward),
         1 => any::<(u64, u64)>().prop_map(|(index, hash)| Body::StoreHash { index, hash }),
+        1 => any_lease_message().prop_map(Body::Leases),
     ]
 }
 

@@ -3,5 +3,6 @@
 pub(super) mod cursor;
 pub(super) mod frame;
 pub(super) mod kind;
+mod leases;
 pub(super) mod message;
 pub(super) mod stream;

@@ -320,12 +320,17 @@ impl LeaderCoordinator {
         request: Option<&FleetRequest>,
     ) -> Result<Decision, rollout::Refusal> {
         let fleet = observe_fleet(store, state, &self.reports);
+        // Ask the keeper for the deadlines of leases, because the store does not show a repeated renewal.
+        let find_deadline = |id, lease| {
+            let applied = self.handle.applied();
+            applied.lock_lease_keeper().find_deadline(id, lease)
+        };
         let observed = Observations {
             now: self.started.elapsed(),
             unix_time: unix_time(),
             hosts: &fleet.hosts,
             voters: &self.list_voters(),
-            list_announcements: &|directory| store.list_announcements(directory),
+            list_announcements: &|directory| store.list_announcements(directory, find_deadline),
             find_failing_follower: &|key| fleet.find_failing_follower(key),
             holds_reboot_lock: &|host| holds_reboot_lock(store, host),
             history: store,

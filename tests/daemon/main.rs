@@ -77,6 +77,7 @@ mod v3_admin;
 mod v3_fairness;
 mod v3_forwarding;
 mod v3_keys;
+mod v3_leases;
 mod v3_locks;
 mod v3_store;
 mod v3_transport;

@@ -65,7 +65,7 @@ impl HostBug {
         let known = [
             (Self::StaleReadAfterRepair, 10),
             (Self::RemovedMember, 5),
-            (Self::DeposedRenewal, 17),
+            (Self::DeposedRenewal, 13),
         ];
         known
             .into_iter()

@@ -1,5 +1,7 @@
 //! The order of a core's work, in small clusters whose disks and links take no time. `tests/simulation` has the faults.
 
+mod lease_simulation;
+
 use std::time::Instant;
 
 use futures_util::FutureExt;
@@ -84,7 +86,16 @@ impl Cluster {
     }
 }
 
+fn settings_of(id: u64) -> Settings {
+    let (cluster, id) = ClusterId::new(7).zip(MemberId::new(id)).expect("not zero");
+    Settings::new(cluster, id, 1)
+}
+
 fn start(id: u64, size: u64, store: Store, inputs: InputSender) -> Core {
+    start_with(settings_of(id), size, store, inputs)
+}
+
+fn start_with(settings: Settings, size: u64, store: Store, inputs: InputSender) -> Core {
     let configuration = Configuration {
         voters: (1..=size).collect(),
         ..Configuration::default()
@@ -106,17 +117,8 @@ fn start(id: u64, size: u64, store: Store, inputs: InputSender) -> Core {
         entries: Vec::new(),
         is_end_incomplete: false,
     };
-    let (cluster, id) = ClusterId::new(7).zip(MemberId::new(id)).expect("not zero");
     let applied = Arc::new(RwLock::new(applied));
-    Core::new(
-        Settings::new(cluster, id, 1),
-        recovered,
-        applied,
-        Arc::default(),
-        inputs,
-        NOW,
-    )
-    .expect("valid settings")
+    Core::new(settings, recovered, applied, Arc::default(), inputs, NOW).expect("valid settings")
 }
 
 /// Does all work of a core, with its writes. Returns its messages.

@@ -112,6 +112,18 @@ fn a_lease_that_is_granted_again_has_only_its_new_ttl() {
 }
 
 #[test]
+fn the_deadline_of_an_announcement_shows_a_renewal_in_memory() {
+    let mut run = Run::with_renewed_lease(ClusterVersion::V11);
+    run.ok(put("/web/1", "", 7));
+    run.pass(4);
+    assert!(run.keep(7));
+
+    let find_deadline = |id, lease| run.keeper.find_deadline(id, lease);
+    let announcements = run.store.list_announcements("web/", find_deadline);
+    assert_eq!(announcements[0].deadline, at(14).as_nanos());
+}
+
+#[test]
 fn many_leases_expire_in_several_entries() {
     let mut run = Run::new();
     (1..=2_500).for_each(|id| run.ok(Operation::Grant { id, ttl: 5 }));

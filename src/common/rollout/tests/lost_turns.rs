@@ -346,6 +346,36 @@ fn a_voter_without_its_service_does_not_run_beside_the_first_worker() {
 
     site.is_overdue = true;
     assert_eq!(find_blocker(&mut site, "m1/wide", 2), "worker-first");
+
+    // The change may be the reason why the worker has fallen silent.
+    site.switch_off("w2");
+    site.switch_off("w1");
+    assert_eq!(find_blocker(&mut site, "m1/wide", 2), "worker-first");
+}
+
+#[test]
+fn a_voter_goes_first_whichever_missing_instance_the_worker_names() {
+    for other in ["a", "z"] {
+        let mut site = with_broken_voter("m1 w1", false);
+        site.report(other, AnnouncerState::Announced);
+        site.wait(10);
+        site.report(other, AnnouncerState::Down);
+
+        assert_ne!(site.ask("m1", 2), "ok");
+        assert_eq!(find_blocker(&mut site, "w1", 2), "last-instance");
+        assert_eq!(site.ask("m1", 2), "ok", "beside {other}");
+    }
+}
+
+#[test]
+fn a_healthy_voter_waits_with_a_worker_that_it_cannot_free() {
+    let mut site = with_broken_voter("m1 w1", false);
+    site.pass("m2", 1);
+    assert_ne!(site.ask("m1", 2), "ok");
+    assert_eq!(find_blocker(&mut site, "w1", 2), "last-instance");
+
+    site.is_overdue = true;
+    assert_eq!(find_blocker(&mut site, "m2", 2), "worker-first");
 }
 
 #[test]

@@ -3,12 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use oxetcd_fleet::rollout::state::{Participant, Priority};
+use oxetcd_fleet::rollout::instances::ServicePattern;
+use oxetcd_fleet::rollout::state::Priority;
 use oxetcd_fleet::rollout::{Obstacle, View};
 
 use super::blocker::Blocker;
 use super::disruption::{Hook, Waiter, is_faulty};
-use super::{Queue, first, is_stalled};
+use super::{Queue, first};
 
 impl<'a> Queue<'a> {
     /// Returns a blocker if `waiter` is a voter that must let a worker try its change first.
@@ -23,39 +24,42 @@ impl<'a> Queue<'a> {
             return None;
         }
 
-        let workers = Vec::from_iter(
-            Hook::list(own.group, own.rollout)
-                .filter(|(host, hook)| self.can_try_first(host, *hook, wanted)),
-        );
-        let find_worker = |is_sought: &dyn Fn(&str, &Participant) -> bool| {
-            let mut workers = workers.iter();
-            let (host, _) = workers.find(|(host, hook)| is_sought(host, hook.participant))?;
-            Some((*host).clone())
+        let to_blocker = |host: &String| Blocker::WorkerFirst {
+            host: host.clone(),
+            voter: silent_voter.clone(),
         };
+
+        // A turn counts until it ends, even on a worker that is silent, because the change may have cut it off.
+        let mut workers = Hook::list(own.group, own.rollout)
+            .filter(|(host, _)| !self.state.voters.contains(*host));
+        if let Some((host, _)) = workers
+            .find(|(_, hook)| hook.participant.has_turn() && hook.participant.wanted().is_none())
+        {
+            return Some(to_blocker(host));
+        }
+
+        let (asking, expected): (Vec<_>, Vec<_>) = Hook::list(own.group, own.rollout)
+            .filter(|(host, hook)| self.can_try_first(host, *hook, wanted))
+            .partition(|(_, hook)| hook.participant.wanted().is_some());
+        let list_asking = || asking.iter().map(|(host, _)| *host);
 
         // Wait without a time limit for a worker that has asked, because the outage that has taken
         // the silent voter can hold that worker up too.
-        let under_way = find_worker(&|host, worker| match worker.wanted() {
-            Some(_) => self.find_own_blocker(host, own).is_none(),
-            None => worker.has_turn() && !is_stalled(self.state, host, worker),
-        });
-        let is_awaited =
-            || find_worker(&|host, _| self.awaits_turn(host, waiter.planned.host, own)).is_some();
-        let ahead = under_way.or_else(|| {
-            let blocked = find_worker(&|_, worker| worker.wanted().is_some())?;
-            (!is_awaited()).then_some(blocked)
-        });
-        if let Some(host) = ahead {
-            let voter = silent_voter.clone();
-            return Some(Blocker::WorkerFirst { host, voter });
+        if let Some(free) = list_asking().find(|host| self.list_awaited(host, own).is_none()) {
+            return Some(to_blocker(free));
+        }
+        if let Some(blocked) = list_asking().next()
+            && !self.is_awaited(waiter.planned.host, list_asking(), own)
+        {
+            return Some(to_blocker(blocked));
         }
 
-        let host = find_worker(&|host, worker| {
-            worker.wanted().is_none()
-                && worker.priority != Priority::Skipped
-                && self.can_ask(host, worker)
+        let (host, _) = expected.into_iter().find(|(host, hook)| {
+            hook.participant.priority != Priority::Skipped && self.can_ask(host, hook.participant)
         })?;
-        Some(Blocker::Obstacle(Obstacle::Precedence { host }))
+        Some(Blocker::Obstacle(Obstacle::Precedence {
+            host: host.clone(),
+        }))
     }
 
     /// Returns whether `waiter` would be the first try of a change, on a voter that no operator has chosen.
@@ -94,29 +98,70 @@ impl<'a> Queue<'a> {
             && !is_faulty(state, hook.rollout, host, worker)
     }
 
-    /// Returns whether `host` can begin only after the turn of `voter`, directly or because of other
-    /// hosts that wait in the rollout of `hook`.
-    fn awaits_turn(&self, host: &str, voter: &str, hook: Hook<'a>) -> bool {
+    /// Returns whether the turn of `voter` may free one of `workers`, directly or through other hosts
+    /// that wait in the rollout of `hook`.
+    fn is_awaited<'w>(
+        &self,
+        voter: &str,
+        workers: impl Iterator<Item = &'w String>,
+        hook: Hook<'a>,
+    ) -> bool {
+        let mut pending = Vec::from_iter(workers.cloned());
         let mut visited = BTreeSet::new();
-        let mut waiting = host.to_owned();
-        while let Some(blocker) = self.find_own_blocker(&waiting, hook) {
-            let Some(awaited) = blocker.host() else {
-                return false;
-            };
-            if self.ends_soon(&blocker) || !visited.insert(waiting) {
-                return false;
-            }
-            if awaited == voter {
+        while let Some(host) = pending.pop() {
+            if host == voter {
                 return true;
             }
-            waiting = awaited.to_owned();
+            if visited.insert(host.clone()) {
+                pending.extend(self.list_awaited(&host, hook).unwrap_or_default());
+            }
         }
         false
     }
 
-    /// Returns what blocks the request of `host` in the rollout of `hook`, wherever it is in the queue.
-    fn find_own_blocker(&self, host: &str, hook: Hook<'a>) -> Option<Blocker> {
+    /// Lists the hosts whose turn may free the request of `host` in the rollout of `hook`. Returns
+    /// `None` if nothing but its place in the queue delays that request.
+    fn list_awaited(&self, host: &str, hook: Hook<'a>) -> Option<Vec<String>> {
         let mut waiters = self.waiters.iter();
-        self.check_request(waiters.find(|waiter| waiter.id() == (host, Some(hook.group)))?)
+        let waiter = waiters.find(|waiter| waiter.id() == (host, Some(hook.group)))?;
+        let blocker = self.check_request(waiter)?;
+        if self.ends_soon(&blocker) {
+            return Some(Vec::new());
+        }
+
+        // A blocker names only the host that is likely to return first, but another one may do as well.
+        let mut awaited = Vec::from_iter(blocker.host().map(str::to_owned));
+        if !self.is_transient(&blocker) {
+            let others = hook.rollout.others(host).map(|(other, _)| other);
+            let causes = others.filter(|other| self.is_cause(other, &blocker, waiter));
+            awaited.extend(causes.cloned());
+        }
+        Some(awaited)
+    }
+
+    /// Returns whether an outage on `host` is among the reasons why `blocker` delays `waiter`.
+    fn is_cause(&self, host: &str, blocker: &Blocker, waiter: &Waiter<'a>) -> bool {
+        let (Blocker::LastInstance { service, .. } | Blocker::LastListed { service, .. }) = blocker
+        else {
+            let mut outages = self.disruptions.iter().filter(|outage| outage.host == host);
+            return matches!(blocker, Blocker::Obstacle(Obstacle::Out { .. }))
+                && outages.any(|outage| self.safety.uses_capacity(outage, waiter));
+        };
+
+        let mut instances = self.state.instances_of(host);
+        let instance = instances.find(|(key, _)| {
+            ServicePattern::of(key, host).is_some_and(|pattern| pattern.name() == *service)
+        });
+        match instance {
+            Some((_, instance)) => !instance.health.is_announced(),
+            // With `min-healthy`, every host of the rollout is expected to have an instance.
+            None => matches!(
+                blocker,
+                Blocker::LastInstance {
+                    shortage: Some(_),
+                    ..
+                }
+            ),
+        }
     }
 }

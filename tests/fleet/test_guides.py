@@ -49,7 +49,7 @@ def read_versions(site):
 
 def test_an_undo_a_canary_and_staging(site):
     site.replace("site.yaml", "1.3.0", "1.4.0")
-    follow(site, "first-site/plan")
+    follow(site, "tutorial/plan")
     change = re.search(r"change (\d+)", site.ctl("apply", "."))[1]
     follow(site, "deploy/undo", {"15": change})
     assert read_versions(site) == {"h2": "1.3.0", "h3": "1.3.0"}
@@ -78,7 +78,7 @@ def run_job(site, name, status=0):
 
 def test_the_workflow_plans_and_applies(site):
     git = ["git", "-C", site.path, "-c", "user.name=Alice", "-c", "user.email=alice@example.com"]
-    follow(site, "secrets/use")
+    follow(site, "deploy/secrets-use")
     site.apply(secrets={"db_password": "unreadable"})
     follow(site, "deploy/certificates")
     follow(site, "deploy/workflow")
@@ -104,7 +104,7 @@ def apply_with_sops(site, accepted, password):
     """Return the commands that h2 has run for these secrets."""
     edited = site.home / "edited.yaml"
     edited.write_text(yaml.safe_dump({"db_accepted": accepted, "db_password": password}))
-    printed = follow(site, "secrets/apply", EDITOR=f"cp {edited}")
+    printed = follow(site, "deploy/secrets-apply", EDITOR=f"cp {edited}")
     assert password not in printed + (site.path / "secrets.sops.yaml").read_text()
 
     assert re.findall(r">(\S+)", site.hosts["h2"].read("/etc/redis/users.acl")) == accepted
@@ -114,7 +114,7 @@ def apply_with_sops(site, accepted, password):
 
 
 def test_each_step_of_a_rotation_changes_one_side(site):
-    for block in "secrets/key", "secrets/use", "secrets/acl":
+    for block in "deploy/secrets-key", "deploy/secrets-use", "deploy/secrets-acl":
         follow(site, block)
     site.write_service("db", {}, reload="db", secrets=["db_accepted"])
     site.replace("site.yaml", "groups:\n", "groups:\n  db: {hosts: [h2], services: [db]}\n")

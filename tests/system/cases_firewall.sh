@@ -17,7 +17,7 @@ firewall_boot() {
   for host in "$@" h4 h6; do host_start "$host"; done
   for host in "$@" h4 h6; do host_wait "$host"; done
 
-  guide h6 first-site/init 'editor site.yaml=rm -r services/*' >/dev/null
+  guide h6 tutorial/init 'editor site.yaml=rm -r services/*' >/dev/null
   {
     printf '%s\n' 'name: production' "groups: {fleet: {hosts: [$(printf '%s, ' "$@")h4], services: [firewall]}}" members:
     for host; do echo "  $host: $(host_address "$host")"; done
@@ -25,7 +25,7 @@ firewall_boot() {
   shop_write services/firewall/service.yaml <cloud-config/notes-site/services/firewall/service.yaml
   firewall_write good
 
-  shop_guide first-site/join
+  shop_guide tutorial/join
 }
 
 # firewall_write LABEL [SCRIPT]: write working rules with this label, and edit them with sed.

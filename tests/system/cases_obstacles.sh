@@ -49,7 +49,7 @@ case_obstacles() { # optional
   host_run h6 'sed -i "1i Include scenario" ~/.ssh/config; echo "User admin" >>~/.ssh/config'
   printf '%s\n' '#!/bin/sh' 'echo >>/root/asked' 'xargs sleep </root/delay' "echo $OBSTACLES_PASSWORD" |
     command install /dev/stdin "$(host_disk h6)/root/askpass"
-  guide h6 first-site/init >/dev/null
+  guide h6 tutorial/init >/dev/null
 }
 
 scenario_obstacles_ssh_settings() {

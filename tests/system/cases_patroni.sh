@@ -1,4 +1,5 @@
-# The cases `patroni` and `patroni_store` of tests/system/run: three hosts with Debian 13 follow docs/run/patroni.md.
+# The cases `patroni` and `patroni_store` of tests/system/run: three hosts with Debian 13 follow the README of
+# cloud-config/patroni-site.
 # h6 is the laptop, and a client that writes all the time. Each scenario begins and ends with the committed site in force,
 # one primary and two streaming replicas, so scenarios run in any order.
 #

@@ -1,4 +1,4 @@
-# The case `power` of tests/system/run: power cuts that lose the page cache, with the `prepare` of docs/start/first-site.md.
+# The case `power` of tests/system/run: power cuts that lose the page cache, with the `prepare` of docs/sites/tutorial.md.
 # h1 is the only member, h2 is a worker, and both run the service. h6 is the laptop, and serves the releases.
 #
 #   POWER_CUTS=5  POWER_SEED=1   the number of cuts in the scenario `seeded`, and the seed of their hosts and moments
@@ -40,7 +40,7 @@ power_write_service() {
   {
     printf '%s\n' 'restart: shop' 'port: 8000' 'health: /index.html' 'healthy-for: 1' \
       'before-start: echo {{ version }} >/srv/before-{{ version }}' 'after-start: echo {{ version }} >/srv/after-{{ version }}'
-    sed -n '/^prepare: |/,/^```/p' docs/start/first-site.md | sed "\$d; s,https://example.com,http://$(host_address h6),"
+    sed -n '/^prepare: |/,/^```/p' docs/sites/tutorial.md | sed "\$d; s,https://example.com,http://$(host_address h6),"
   } | shop_write shop
 }
 

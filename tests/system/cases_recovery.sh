@@ -79,10 +79,10 @@ case_recovery() { # optional
   recovery_renew_host_keys h5
   host_boot h5
 
-  guide h6 first-site/init >/dev/null
+  guide h6 tutorial/init >/dev/null
   shop_place web hosts 'h4, h5'
   shop_set shop healthy-for 0
-  shop_guide first-site/join
+  shop_guide tutorial/join
   shop_run 'git init -q -b main'
   shop_apply
   within 60 shop_serves h4 h4 h5

@@ -1,4 +1,4 @@
-# The case `shop` of tests/system/run: four bare hosts follow docs/start/first-site.md, for the scenarios of cases_shop_*.sh.
+# The case `shop` of tests/system/run: four bare hosts follow docs/sites/tutorial.md, for the scenarios of cases_shop_*.sh.
 # h1 to h3 are members, h2 and h3 backends, and h4 is the balancer. h6 is the laptop.
 #
 # shellcheck shell=bash
@@ -148,11 +148,11 @@ shop_boot() {
 
 case_shop() {
   shop_boot
-  [ "$(shop_count_commands first-site/init first-site/join first-site/start)" -le 7 ] || fail "the first page needs more than seven commands"
-  guide h6 first-site/init >/dev/null
+  [ "$(shop_count_commands tutorial/init tutorial/join tutorial/start)" -le 7 ] || fail "the first page needs more than seven commands"
+  guide h6 tutorial/init >/dev/null
   [ "$(shop_run 'cat site.yaml services/*/service.yaml' | grep -cv '^#')" -le 15 ] || fail "the example has more than 15 lines of YAML"
-  shop_guide first-site/join
-  shop_guide first-site/start
+  shop_guide tutorial/join
+  shop_guide tutorial/start
   within 30 shop_serves h4 h2 h3
 
   shop_run 'git init -q -b main'

@@ -7,8 +7,8 @@ scenario_shop_deploy() {
   shop_start_load
   shop_edit site.yaml s/1.3.0/1.4.0/
   shop_commit
-  shop_guide first-site/plan
-  shop_guide first-site/deploy
+  shop_guide tutorial/plan
+  shop_guide tutorial/deploy
 
   is $'shop 1.4.0 on h2\nshop 1.4.0 on h3' host_run h6 curl 'http://{h2,h3}:8000/'
   shop_print_starts shop h3 h2 | sort -nc || fail "h3 was not the first"

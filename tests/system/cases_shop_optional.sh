@@ -121,7 +121,7 @@ END
   shop_check_no_outage
 }
 
-# A service with a hand-written hook and announcer takes the steps of docs/reference/site-format.md.
+# A service with a hand-written hook and announcer takes the steps of docs/sites/from-ansible.md.
 scenario_shop_adoption() { # optional
   local before unit=/etc/systemd/system/wiki.service announcer=/etc/etcd/announce.d/wiki.conf
   sed 's,/srv/shop 8000,/srv 8002,' "$(shop_path unit)" | shop_write "services/wiki/files$unit"
@@ -164,7 +164,7 @@ scenario_shop_staging() { # optional
   host_boot h5
   shop_start_load
   shop_place web hosts 'h2, h3, h5'
-  shop_guide first-site/join 'site join=site join --host h5'
+  shop_guide tutorial/join 'site join=site join --host h5'
   shop_apply
   within 30 shop_serves h4 h2 h3 h5
 
@@ -179,7 +179,7 @@ groups:
   trial: {hosts: [h5], services: [shop], vars: {version: staged}}
 END
   shop_commit
-  commands=$(print_block docs/reference/site-format.md "Staging" 1)
+  commands=$(print_block docs/sites/deploy.md "Add staging" 1)
   # Forget the worker once it has the new token, or it would enrol again with its old role.
   commands=${commands/etcdctl apply/etcdctl host forget s1; etcdctl apply}
   print_failure 0 shop_run "${commands//s1/h5}" >/dev/null
@@ -201,7 +201,7 @@ scenario_shop_new_secret() { # optional
   command install -D -m 600 "$(host_disk h6)/root/.ssh/id_ed25519.pub" "$(host_disk h5)/root/.ssh/authorized_keys"
   host_boot h5
   echo '  spare: {hosts: [h5]}' >>"$(shop_path site.yaml)"
-  shop_guide first-site/join 'site join=site join --host h5'
+  shop_guide tutorial/join 'site join=site join --host h5'
   within 60 shop_run 'etcdctl host show h5'
   shop_run "git checkout -q site.yaml; cp $saved ~/old.secret"
   host_crash h5

@@ -21,12 +21,12 @@ case_single() {
   for host in h2 h6; do host_start "$host"; done
   for host in h2 h6; do host_wait "$host"; done
 
-  guide h6 first-site/init >/dev/null
+  guide h6 tutorial/init >/dev/null
   single_set_members h2
   shop_run 'rm -r services/edge; git init -q -b main'
   shop_set shop healthy-for 0
   shop_commit
-  shop_guide first-site/join
+  shop_guide tutorial/join
   print_failure 0 shop_run 'etcdctl apply' >/dev/null
 
   is 'shop 1.3.0 on h2' host_run h6 curl http://h2:8000/
@@ -44,7 +44,7 @@ scenario_single_rebuild() { # optional
   is "$before" shop_print_starts shop h2
 }
 
-# docs/reference/site-services.md#keep-an-emergency-edit
+# docs/sites/services.md#keep-an-emergency-edit
 scenario_single_emergency_edit() { # optional
   host_run h2 'systemctl stop etcd-hooks; echo hotfix >/srv/shop/index.html'
   is hotfix host_run h6 curl http://h2:8000/
@@ -75,7 +75,7 @@ scenario_single_growth() { # optional
   single_set_members h1 h2 h3
   says "$(print_failure 1 shop_join h2)" 'join the new members first'
 
-  shop_guide first-site/join
+  shop_guide tutorial/join
   single_has_members 3
   within 60 shop_run 'etcdctl cluster-health'
   print_failure 0 shop_run 'etcdctl apply .; etcdctl plan .' >/dev/null
@@ -97,7 +97,7 @@ scenario_single_five_members() { # optional
 
   shop_run 'etcdctl config set activeSize 5' >/dev/null
   single_set_members h1 h2 h3 h4 h5
-  shop_guide first-site/join
+  shop_guide tutorial/join
   single_has_members 5
   shop_run 'etcdctl cluster-health' >/dev/null
   print_failure 0 shop_run 'etcdctl apply .; etcdctl plan .' >/dev/null

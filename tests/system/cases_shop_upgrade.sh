@@ -9,7 +9,7 @@ shop_print_all_starts() {
 
 shop_start_older() {
   shop_boot
-  guide h6 first-site/init >/dev/null
+  guide h6 tutorial/init >/dev/null
   shop_join_by_hand
   print_failure 0 shop_run 'etcdctl apply .; git init -q -b main' >/dev/null
   shop_commit

@@ -101,14 +101,14 @@ case_ssh() { # optional
   shop_boot
   for host in h1 h2 h3 h4; do ssh_add_user "$host"; done
   echo 'User admin' >>"$(host_disk h6)/root/.ssh/config"
-  guide h6 first-site/init >/dev/null
+  guide h6 tutorial/init >/dev/null
   ssh_check_refusals
 
   # The first run ends while dpkg works and h1 waits for its peers. The second one ends after the login.
   ssh_interrupt_at h2 /usr/libexec/oxetcd
   ssh_interrupt_at h6 /root/.config/etcdctl/sites/production/etcd.ca
   ssh_join 0 ../oxetcd_new.deb >/dev/null
-  shop_guide first-site/start
+  shop_guide tutorial/start
   within 30 shop_serves h4 h2 h3
   ssh_check_no_change
 

@@ -26,7 +26,7 @@ stack_path() { echo "$(host_disk h6)/root/notes/$1"; }
 stack_edit() { sed -i "$2" "$(stack_path "$1")"; }
 stack_read() { sed -n "$2" "$(stack_path "$1")"; }
 stack_sql() { host_run h1 runuser -u postgres -- psql -XAt -d notes -c "$1"; }
-stack_join() { GUIDE_SETUP='cd notes' guide h6 first-site/join >/dev/null; }
+stack_join() { GUIDE_SETUP='cd notes' guide h6 tutorial/join >/dev/null; }
 
 STACK_CODE=services/notes/files/opt/notes
 STACK_QUADLET=services/help/files/etc/containers/systemd/help.container

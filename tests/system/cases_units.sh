@@ -194,7 +194,7 @@ scenario_units_fatal_retirement() { # optional
   units_apply 0 '' 1 >/dev/null
 }
 
-# The recipe of docs/run/secrets.md: `prepare` reads the file that an earlier service writes in the same apply.
+# The recipe of docs/sites/deploy.md: `prepare` reads the file that an earlier service writes in the same apply.
 scenario_units_download_token() { # optional
   local version
   units_service token

@@ -22,7 +22,7 @@ webapps_prepare() {
   for host in h1 h2 h3 h4 h6; do host_start "$host"; done
   for host in h1 h2 h3 h4 h6; do host_wait "$host"; done
 
-  guide h6 first-site/init >/dev/null
+  guide h6 tutorial/init >/dev/null
   rm -r "$(shop_path services/shop)"
   cp -r tests/data/webapps/services "$(shop_path .)"
   shop_edit site.yaml 's/services: \[shop\].*/services: [blog, app]}/; s/services: \[edge\]/services: [edge, db]/'

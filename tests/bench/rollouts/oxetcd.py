@@ -1,4 +1,4 @@
-"""A site that is set up as in docs/start/first-site.md. It changes no delay and no time limit."""
+"""A site that is set up as in docs/sites/tutorial.md. It changes no delay and no time limit."""
 
 import json
 import shutil

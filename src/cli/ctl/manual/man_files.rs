@@ -320,7 +320,7 @@ fn site() -> String {
              services/NAME/service.yaml has the settings of a service and of its paths, all of which are optional.",
             "services/NAME/files/ has the service's files, at their paths below /. A file whose name ends in .j2 is a \
              template with Ansible's syntax. Variables come from group_vars/ and host_vars/, as in Ansible.",
-            "/usr/share/doc/oxetcd/docs/reference/site-format.md has the full rules.",
+            "/usr/share/doc/oxetcd/docs/sites/format.md has the full rules.",
         ],
     );
 

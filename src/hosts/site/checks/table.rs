@@ -1,4 +1,4 @@
-//! The table of checks, from which `docs/reference/site-checks.md` is generated.
+//! The table of checks, from which "All checks" in `docs/sites/format.md` is generated.
 //!
 //! Names are permanent, because `allow` has them. A new check that predicts a wrong file, a loss or a leak has the
 //! severity `Harm`, so that a site which hosts already run stays valid. A check that only guesses is a `Warning`.

@@ -78,7 +78,7 @@ fn the_reference_follows_from_the_table() {
         table += &format!("| `{name}` | {severity} | {can_allow} | {summary} |\n");
     }
 
-    let path = Path::new(oxetcd_testing::REPOSITORY).join("docs/reference/site-checks.md");
+    let path = Path::new(oxetcd_testing::REPOSITORY).join("docs/sites/format.md");
     let page = std::fs::read_to_string(&path).expect("the page exists");
     let (text, documented) = page.split_at(page.find("| check |").expect("the page has a table"));
     if std::env::var_os("UPDATE_DOCS").is_some() {

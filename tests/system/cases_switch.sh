@@ -37,7 +37,7 @@ print_files() { host_run h1 "{ find $* -printf '%p %U %G %m\n' && find $* -type 
 # print_etcd_files PATH...: print the same without oxetcd's files, and with etcd's at the paths that they had before the switch.
 print_etcd_files() { print_files "$@" | sed -E '/\/member\/oxetcd|\/before-switch [0-9]|\/member\/snap( [0-9]+ [0-9]+ 6..)?$/d; s,/before-switch/,/,' | sort; }
 # put_back_etcd_files DIRECTORY: take the manual's step before a return to etcd.
-put_back_etcd_files() { succeeds "$(guide_text back-to-etcd/files | sed "s,/var/lib/etcd/default,$1,")"; }
+put_back_etcd_files() { succeeds "$(guide_text from-etcd/back-files | sed "s,/var/lib/etcd/default,$1,")"; }
 print_old_key() { host_run h1 "${@:-etcdctl}" get --print-value-only old; }
 
 # check_serves [ETCDCTL...]: check that oxetcd runs, and has the key of etcd.
@@ -91,17 +91,17 @@ case_debian() {
   is "$options" print_files /etc/default/etcd
 
   succeeds 'ETCDCTL_DEFAULT_API=2 etcdctl set /of-v2 1'
-  guide h1 back-to-etcd/export >/dev/null
+  guide h1 from-etcd/back-export >/dev/null
   succeeds 'systemctl stop etcd'
-  guide h1 back-to-etcd/files
-  guide h1 back-to-etcd/back >/dev/null
+  guide h1 from-etcd/back-files
+  guide h1 from-etcd/back-install >/dev/null
   is "$options" print_files /etc/default/etcd
   is "" host_run h1 'dpkg-divert --list /etc/default/etcd; find /etc/systemd -name 00-replaces-etcd.conf'
   is enabled host_run h1 systemctl is-enabled etcd
   is value print_old_key "${ctl[@]}"
   is "" host_run h1 "${ctl[@]}" get new
   is_refused './oxetcdctl --endpoints 127.0.0.1:2379 import keys.json' "for import --api v3"
-  guide h1 back-to-etcd/import >/dev/null
+  guide h1 from-etcd/back-import >/dev/null
   is ours host_run h1 "${ctl[@]}" get --print-value-only new
   is_refused 'oxetcd/usr/bin/etcd -dry-run' "obstacle: etcd has written to $member"
   # The data that was taken over outlives the removal, and is protected.

@@ -1,4 +1,4 @@
-"""Kubernetes' API server on three hosts with mutual TLS, set up by the commands of docs/migrate/kubernetes.md."""
+"""Kubernetes' API server on three hosts with mutual TLS, set up by the commands of docs/migrate/compatibility.md."""
 
 import contextlib
 import itertools
@@ -43,17 +43,17 @@ class ControlHost(NamespaceHost):
     """A control-plane host."""
 
     def follow(self, name, setup="", replacements=None):
-        setup = f"{guide_block('kubernetes/client').text()}\n{setup}"
+        setup = f"{guide_block('compatibility/client').text()}\n{setup}"
         return guide_block(name, replacements).run([*self.enter, "bash"], setup, timeout=TIMEOUT)
 
     def is_cluster_healthy(self):
         with contextlib.suppress(Failure):
-            return self.follow("kubernetes/health")
+            return self.follow("compatibility/health")
         return False
 
     def read_statuses(self):
         """Return the status of each member, in the order of their addresses."""
-        script = f"{guide_block('kubernetes/client').text()}\netcdctl endpoint status --cluster -w json"
+        script = f"{guide_block('compatibility/client').text()}\netcdctl endpoint status --cluster -w json"
         found = json.loads(self.run("bash", "-c", script))
         return [one["Status"] for one in sorted(found, key=lambda one: one["Endpoint"])]
 
@@ -91,7 +91,7 @@ def network():
 @pytest.fixture(scope="module")
 def control(shared_processes, programs):
     host = ControlHost(shared_processes, programs, "control")
-    host.follow("kubernetes/certificates")
+    host.follow("compatibility/certificates")
     host.run("cp", "-r", "/etc/kubernetes/pki/etcd/.", ".")
     return host
 
@@ -100,14 +100,14 @@ def control(shared_processes, programs):
 def members(shared_processes, programs, control):
     hosts = [EtcdHost(shared_processes, programs, f"etcd{number}", f"10.0.0.{number}") for number in (1, 2, 3)]
     for number, host in enumerate(hosts, 1):
-        host.follow("kubernetes/member", {"n=1": f"n={number}"})
+        host.follow("compatibility/member", {"n=1": f"n={number}"})
     wait_for(control.is_cluster_healthy, "three members are healthy")
     return hosts
 
 
 @pytest.fixture(scope="module")
 def server(tools, release, control, members):
-    control.follow("kubernetes/kubeadm", replacements={"v1.34.3": release})
+    control.follow("compatibility/kubeadm", replacements={"v1.34.3": release})
     options = f"--watch-cache-sizes={UNCACHED}#0", "--event-ttl=4s", "--etcd-compaction-interval=0"
     return control.start_api_server(tools, "kubeadm.yaml", 6443, *options)
 
@@ -246,7 +246,7 @@ def test_writes_and_watches_go_on_after_a_leader_kill(server, namespace, control
 
 def test_the_etcdctl_of_etcd_saves_a_backup_from_another_host(server, namespace, control, upstream35):
     version = get_version(server.call("POST", to_path(namespace), to_config_map("a", OLD)))
-    control.follow("kubernetes/backup", f"PATH={upstream35}:$PATH")
+    control.follow("compatibility/backup", f"PATH={upstream35}:$PATH")
     status = json.loads(control.run("etcdutl", "snapshot", "status", "kubernetes.snap", "-w", "json"))
     assert status["revision"] >= version
 
@@ -255,10 +255,10 @@ def test_a_running_api_server_follows_a_restore_on_three_hosts(server, namespace
     path = to_path(namespace)
     server.call("POST", path, to_config_map("saved", OLD))
     saved = server.call("GET", path)["items"]
-    control.follow("kubernetes/backup")
+    control.follow("compatibility/backup")
     server.call("DELETE", f"{path}/saved")
     lost = server.call("POST", path, to_config_map("lost", NEW))
-    for block, host in itertools.product(["kubernetes/stop", "kubernetes/restore"], members):
+    for block, host in itertools.product(["compatibility/stop", "compatibility/restore"], members):
         host.follow(block)
     wait_for(control.is_cluster_healthy, "three members are healthy")
     assert len({status["header"]["cluster_id"] for status in control.read_statuses()}) == 1

@@ -86,7 +86,7 @@ def test_the_demo_ignores_the_etcd_and_the_settings_of_its_host(laptop, processe
         "ETCDCTL_CERT_FILE=/missing", "ETCDCTL_TIMEOUT=never", "http_proxy=http://127.0.0.1:9", "ALL_PROXY=http://127.0.0.1:9",
     ]
 
-    printed = guide_block("demo/run").run(shell=[*laptop.as_user, *variables, "bash"], setup="umask 0", timeout=2 * TIMEOUT)
+    printed = guide_block("one-host/demo").run(shell=[*laptop.as_user, *variables, "bash"], setup="umask 0", timeout=2 * TIMEOUT)
 
     loads = re.findall(r"(n\d) loads port = (\w+)", printed)
     assert sorted(loads[3:6]) == [("n1", "8081"), ("n2", "8081"), ("n3", "8081")]

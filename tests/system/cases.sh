@@ -107,10 +107,10 @@ case_package() {
   cp "$SYSTEM_DEB" "$(host_disk h1)/root/oxetcd_new.deb"
   guide h1 one-host/install >/dev/null
   within 20 is_active h1 etcd
-  within 10 guide h1 systemctl/status
+  within 10 guide h1 one-host/status
   # The allocator turns off huge pages, although the sandbox filters system calls.
   host_run h1 'grep -q "^THP_enabled:.0" /proc/$(systemctl show -P MainPID etcd)/status' || fail "etcd may use huge pages"
-  for block in one-host/keys one-host/ttl one-host/v3 one-host/hook one-host/start-hooks systemctl/doctor systemctl/logs; do
+  for block in one-host/keys one-host/ttl one-host/v3 one-host/hook one-host/start-hooks one-host/doctor one-host/logs; do
     guide h1 "$block" >/dev/null
   done
   within 20 guide h1 one-host/rendered
@@ -133,9 +133,9 @@ case_package() {
   host_run h1 'systemd-analyze security etcd.service' | awk '/Overall exposure/ { exit !($(NF-2) < 2.0) }'
 
   # A reload reads the options.
-  guide h1 systemctl/option >/dev/null
+  guide h1 one-host/option >/dev/null
   within 5 host_run h1 'journalctl -u etcd -o cat | grep -q "configuration reloaded"'
-  guide h1 systemctl/restart
+  guide h1 one-host/restart
   # It stops in time and has its data after a reboot.
   local begun
   begun=$(date +%s%N)
@@ -703,10 +703,11 @@ case_readme() {
   within 10 host_run h2 'systemctl status etcd | grep -q "follower of h1\|leader of 2"'
   host_run h2 "set -e; $(print_block docs/operate/backup.md "Make backups" 1)" | grep -q '\.' || fail "no backup"
   # All units and paths in it exist.
-  for unit in $(print_section docs/operate/systemctl.md "The systemd units" | sed -n 's/^| \(.*\) | .*/\1/p' | grep -o '`[^`]*`' | tr -d '`'); do
+  for unit in $(print_section docs/start/one-host.md "Manage the daemon with systemctl" | sed -n 's/^| \(.*\) | .*/\1/p' | grep -o '`[^`]*`' | tr -d '`'); do
     host_run h2 "systemctl cat ${unit/NAME/x}" >/dev/null || fail "no $unit"
   done
-  for path in $({ print_section docs/start/install.md "Install on Debian or Ubuntu, or from the RPM"; cat docs/operate/systemctl.md; } | grep -oE '/(etc|var)/[a-z./-]+[a-z]' | sort -u); do
+  for path in $({ print_section docs/start/install.md "Install on Debian or Ubuntu, or from the RPM"
+    print_section docs/start/one-host.md "Manage the daemon with systemctl"; } | grep -oE '/(etc|var)/[a-z./-]+[a-z]' | sort -u); do
     case $path in /var/lib/cloud/*) ;; *) host_run h2 test -e "$path" || fail "no $path" ;; esac
   done
   printf 'key: /a\ncommand: touch /run/seen\n' >"$(host_disk h2)/etc/etcd/hooks.d/x.yaml"
@@ -739,10 +740,10 @@ coreos:
     peer-addr: $(host_address h2):7001
     peers: $(host_address h1):7001
 END
-  host_run h2 "set -e; cd /root; $(print_block docs/reference/cloud-config.md "Run it on a host" 1)"
+  host_run h2 "set -e; cd /root; $(print_block docs/cluster/cloud-config.md "Run it on a host" 1)"
   within 20 is_active h2 etcd
   within 30 has_voters h2 2
-  host_run h2 "export PAGER=cat; $(print_block docs/reference/cloud-config.md "Run it on a host" 2)" >/dev/null
+  host_run h2 "export PAGER=cat; $(print_block docs/cluster/cloud-config.md "Run it on a host" 2)" >/dev/null
   within 20 is_active h2 etcd
   within 30 has_voters h2 2
 }

@@ -109,8 +109,8 @@ case_flatcar() {
   within 60 host_run h2 etcdctl get /services/web/h2
   has_state h2 idle inactive
 
-  guide h1 flatcar/status >/dev/null
-  guide h1 flatcar/keys >/dev/null
+  guide h1 install/flatcar-status >/dev/null
+  guide h1 install/flatcar-keys >/dev/null
   within 10 host_run h2 'etcdctl get /message | grep -x hello'
   host_run h1 test -f "$(host_run h1 etcd --help 2>&1 | grep -o '/usr/share/doc/[^ ]*')"
 }

@@ -63,7 +63,7 @@ case_join() {
 # Joining again restarts nothing.
 scenario_join_repeat() {
   local host before command
-  command=$(print_block docs/reference/cloud-config.md "Join a running server" 1)
+  command=$(print_block docs/cluster/cloud-config.md "Join a running server" 1)
 
   for host in h3 h4; do
     before=$(host_run "$host" systemctl show -P InvocationID etcd etcd-hooks nginx)

@@ -213,7 +213,7 @@ case_sysext() {
   unsquashfs -quiet -no-progress -dest "$disk/var/lib/extensions/oxetcd" "${SYSTEM_DEB%/*}/oxetcd.raw"
   print_hook_config 'name: merged' >"$disk/etc/credstore/etcd.cloud-config"
   host_boot h1
-  host_run h1 "set -e; $(print_block docs/start/flatcar.md "System extension" 1)" 2>/dev/null
+  host_run h1 "set -e; $(print_block docs/start/install.md "System extension" 1)" 2>/dev/null
   host_run h1 test ! -w /usr/bin
   cmp packaging/etc/needrestart.conf "$disk/etc/needrestart/conf.d/oxetcd.conf"
   check_hook_runs h1

@@ -1,4 +1,4 @@
-# Cases of tests/system/run: the signed repository of docs/start/repository.md, and the dependencies of the .deb.
+# Cases of tests/system/run: the signed repository of docs/start/install.md, and the dependencies of the .deb.
 #
 # shellcheck shell=bash
 
@@ -19,7 +19,7 @@ as_publisher() (
 # publisher_guide PAGE/NAME [OLD=NEW]...: run a block in the publisher's home.
 publisher_guide() { as_publisher tests/docs/block "$@" --setup cd --shell bash; }
 
-repository_upload() { publisher_guide repository/host "SERVER:=$(host_disk h2)"; }
+repository_upload() { publisher_guide install/repository-upload "SERVER:=$(host_disk h2)"; }
 
 # repository_add ARGUMENT...: run the command on the publisher's repository.
 repository_add() {
@@ -32,7 +32,7 @@ repository_release() {
   folder=$(repository_home)/next
   dpkg-deb --extract "$SYSTEM_DEB" "$folder"
   packaging/build --programs "$folder/usr/bin" --quick --formats "$1" --version "$2" --output "$folder" >/dev/null
-  publisher_guide repository/create "target/package=$folder" >/dev/null
+  publisher_guide install/repository-create "target/package=$folder" >/dev/null
   rm -r "$folder"
   repository_upload
 }
@@ -51,8 +51,8 @@ case_repository() {
 
   mkdir -m 700 "$home" "$home/.gnupg"
   ln -s "$PWD/packaging" "$home/packaging"
-  publisher_guide repository/key "gpg=gpg --batch --passphrase ''" >/dev/null
-  publisher_guide repository/create "target/package=$(realpath "${SYSTEM_DEB%/*}")" >/dev/null
+  publisher_guide install/repository-key "gpg=gpg --batch --passphrase ''" >/dev/null
+  publisher_guide install/repository-create "target/package=$(realpath "${SYSTEM_DEB%/*}")" >/dev/null
   is $'Package: oxetcd\nPackage: oxetcd-client' sort <(grep ^Package: "$home/repository/apt/Packages")
   repository_upload
 
@@ -60,7 +60,7 @@ case_repository() {
   # The host cannot reach Debian's archive, and the image enables only a few of cloud-init's modules.
   rm -r "$disk/etc/apt/sources.list" "$disk/etc/credstore"
   echo 'cloud_final_modules: [package-update-upgrade-install]' >"$disk/etc/cloud/cloud.cfg.d/99-with-packages.cfg"
-  publisher_guide repository/user-data "$(repository_address)"
+  publisher_guide install/user-data "$(repository_address)"
   seed h1 <"$home/user-data.yaml"
   test ! -e "$disk/usr/bin/etcd"
 
@@ -69,7 +69,7 @@ case_repository() {
   is "$(dpkg-deb -f "$SYSTEM_DEB" Version)" print_version h1
   within 60 is_active h1 etcd-hooks
   is first host_run h1 curl -s http://127.0.0.1:7001/name
-  guide h1 repository/change >/dev/null
+  guide h1 install/change >/dev/null
   within 20 grep -x hello "$disk/etc/motd"
 
   # nginx resolves /./ in a URL, but a bucket does not.
@@ -92,17 +92,17 @@ scenario_repository_upgrade() {
   repository_upload
 
   alter_package "$served/oxetcd_${old%-1}.1-1_"*.deb
-  says "$(print_failure 1 guide h1 repository/upgrade)" 'Hash Sum mismatch'
+  says "$(print_failure 1 guide h1 install/upgrade)" 'Hash Sum mismatch'
   is "$old" print_version h1
   repository_upload
 
-  guide h1 repository/upgrade >/dev/null
+  guide h1 install/upgrade >/dev/null
   is "${old%-1}.1-1" print_version h1
   says "$(host_run h1 apt-cache madison oxetcd)" " $old "
   within 20 has_restarted h1 etcd "$before"
   within 60 is_active h1 etcd-hooks
   is hello host_run h1 etcdctl get /motd
-  guide h1 repository/change hello=upgraded >/dev/null
+  guide h1 install/change hello=upgraded >/dev/null
   within 20 grep -x upgraded "$(host_disk h1)/etc/motd"
 }
 
@@ -131,7 +131,7 @@ scenario_repository_dnf() { # optional
   cp "$(repository_home)/repository/oxetcd.asc" "$(host_disk h3)/root"
 
   alter_package "$served/${rpm##*/}"
-  says "$(print_failure 1 guide h3 repository/dnf "$(repository_address)")" "checksum doesn't match"
+  says "$(print_failure 1 guide h3 install/dnf "$(repository_address)")" "checksum doesn't match"
 
   # Each of the two signatures suffices.
   cp "$rpm" "$served"
@@ -142,7 +142,7 @@ scenario_repository_dnf() { # optional
   host_run h3 'test ! -e /usr/bin/etcd && dnf clean all' >/dev/null 2>&1
 
   repository_upload
-  guide h3 repository/dnf "$(repository_address)" >/dev/null
+  guide h3 install/dnf "$(repository_address)" >/dev/null
   is kept host_run h3 etcdctl set /message kept
 
   repository_release rpm "$version.1"
@@ -169,7 +169,7 @@ scenario_repository_upkeep() { # optional
   write_empty_deb "$home/foreign.deb" 99-1 riscv64
   says "$(repository_add "$home/foreign.deb" "${SYSTEM_DEB%/*}" 2>&1)" oxetcd_99-1_riscv64.deb 'Leaving out .*etcd-server'
   repository_upload
-  says "$(guide h1 repository/upgrade)" '^0 upgraded, .* 0 not upgraded'
+  says "$(guide h1 install/upgrade)" '^0 upgraded, .* 0 not upgraded'
 
   before=$(cat "$home"/repository/{SHA256SUMS.asc,apt/InRelease})
   write_empty_deb "$home/rebuilt.deb" "$(print_version h1)" "$(dpkg --print-architecture)"

@@ -268,7 +268,7 @@ scenario_shop_failed_move() { # optional
   within 60 shop_run 'etcdctl status .'
 }
 
-# shop_move_member OLD NEW: move h3 by the steps of docs/reference/members.md, and check that it serves requests again.
+# shop_move_member OLD NEW: move h3 by the steps of docs/cluster/members.md, and check that it serves requests again.
 shop_move_member() {
   local host
   shop_move_host h3 "$1" "$2"

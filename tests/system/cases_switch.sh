@@ -343,7 +343,7 @@ case_rpm_switch() {
   boot_with_debian
   mkdir -p "$(host_disk h1)/var/lib/extensions"
   unsquashfs -quiet -no-progress -dest "$(host_disk h1)/var/lib/extensions/oxetcd" "${SYSTEM_DEB%/*}/oxetcd.raw"
-  succeeds "$(print_block docs/start/flatcar.md "System extension" 1)"
+  succeeds "$(print_block docs/start/install.md "System extension" 1)"
   succeeds "$(print_block docs/migrate/from-etcd.md "What the packages do" 1)"
   check_serves
   succeeds 'rm /etc/etcd/default-api; /usr/libexec/oxetcd/other-etcd merge; test ! -e /etc/etcd/default-api; systemctl stop etcd'

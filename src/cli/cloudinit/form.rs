@@ -69,7 +69,7 @@ pub(crate) fn detect(bytes: &[u8], report: &mut Report) -> Option<Form> {
         }
         _ if is_ignition(&text) => {
             "Ignition configurations are not supported; let Ignition write a cloud-config to \
-             /etc/credstore/etcd.cloud-config, as in /usr/share/doc/oxetcd/docs/start/flatcar.md"
+             /etc/credstore/etcd.cloud-config, as in /usr/share/doc/oxetcd/docs/start/install.md#flatcar"
         }
         _ if first.starts_with("## template:") => {
             "templates are rendered only by cloud-init, which drops one that it cannot render; put {% raw %} and \

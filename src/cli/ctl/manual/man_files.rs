@@ -300,7 +300,7 @@ fn cloud_config() -> String {
             "You may write a key with - or _. $private_ipv4, $public_ipv4, $private_ipv6 and $public_ipv6 are replaced by \
              the host's addresses, and $hostname in coreos.etcd.name and coreos.announce by its name.",
             "/usr/share/doc/oxetcd/cloud-config/three-members.yaml is an example, and \
-             /usr/share/doc/oxetcd/docs/reference/cloud-config.md has the full rules.",
+             /usr/share/doc/oxetcd/docs/cluster/cloud-config.md has the full rules.",
         ],
     );
 

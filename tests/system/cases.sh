@@ -754,9 +754,9 @@ readme_make_host() {
   chroot "$(host_disk "$1")" systemctl -q enable nginx
 }
 
-# The steps 2 to 4 of the README, on a new host.
+# The steps 2 to 4 of the README, on a new host. Afterwards, another host can neither read nor write a key.
 scenario_readme_steps() {
-  local block
+  local block url port
   hosts_end
   readme_make_host h1
   rm -r "$(host_disk h1)/etc/credstore"
@@ -764,6 +764,18 @@ scenario_readme_steps() {
   for block in readme/user-data readme/configure readme/hook readme/start; do guide h1 "$block" >/dev/null; done
   within 60 host_run h1 "etcdctl rollout wait /config/web | grep 'applied on 1 host'"
   guide h1 readme/set >/dev/null
+
+  # The default site of nginx shows that h2 reaches h1, so curl's status 7 below means a refused connection.
+  boot_new h2
+  url=http://$(host_address h1)
+  within 20 host_run h2 curl -s -m 5 "$url/"
+  for port in 4001 2379; do
+    print_failure 7 host_run h2 curl -s -m 5 "$url:$port/v2/keys/config/web/root" >/dev/null
+    print_failure 7 host_run h2 curl -s -m 5 "$url:$port/v2/keys/config/web/root" -XPUT -d value=/etc >/dev/null
+    print_failure 7 host_run h2 curl -s -m 5 "$url:$port/v3/kv/put" -d '{"key": "YQ==", "value": "Yg=="}' >/dev/null
+  done
+  for port in 7001 8080; do print_failure 7 host_run h2 curl -s -m 5 "$url:$port/" >/dev/null; done
+  is /srv/www host_run h1 etcdctl get /config/web/root
 }
 
 # The README's first screen, on three new hosts.

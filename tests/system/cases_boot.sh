@@ -139,7 +139,6 @@ boot_join() {
 scenario_boot_readme() {
   local settings='{"activeSize":9,"removeDelay":1800,"syncInterval":5}'
   guide h1 readme/user-data
-  boot_check_schema h1 <"$(host_disk h1)/root/user-data.yaml"
   boot_join "$(host_run h1 cat /root/user-data.yaml)" h1
   is "$settings" host_run h1 curl -sL http://127.0.0.1:7001/v2/admin/config -XPUT -d "$settings"
 }

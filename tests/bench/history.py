@@ -1,5 +1,5 @@
 #!/usr/bin/env -S python3 -B
-"""Measures the history: writes beside 0.2.0, its bounds under many tracked writes, and large applies.
+"""Measures the history: writes beside the previous release, its bounds under many tracked writes, and large applies.
 
 It fails if a target is missed. Takes about four minutes, and needs a host that is otherwise idle.
 """
@@ -35,7 +35,7 @@ APPLIES, PARTS = 5, 20
 def parse_arguments():
     parser = prepare_parser(__doc__)
     add = parser.add_argument
-    add("--baseline", type=Path, required=True, help="folder with the etcd of 0.2.0")
+    add("--baseline", type=Path, required=True, help="folder with the etcd of the previous release")
     add("--apis", nargs="+", default=["v2", "v3"], help="keyspaces; v3 needs examples/grpc-load")
     add("--rounds", type=int, default=30, help="turns of each side")
     add("--duration", type=float, default=0.5, help="seconds of a turn")
@@ -101,7 +101,7 @@ def read_last_id(args, cluster):
 def compare_rates(args, api):
     """Yield rows, each with whether it meets its target, as the other measurements do."""
     with contextlib.ExitStack() as stack:
-        clusters = {"0.2.0": stack.enter_context(start(args, args.baseline))}
+        clusters = {"previous": stack.enter_context(start(args, args.baseline))}
         for side, (prefix, _) in SIDES.items():
             clusters[side] = stack.enter_context(start(args, args.programs))
             ctl(args, clusters[side], "history", "--track", prefix, "--api", api)
@@ -113,9 +113,9 @@ def compare_rates(args, api):
         written = sum(rates["tracked"]) * args.duration
         assert read_last_id(args, clusters["tracked"]) > written * 0.9, "the load does not change its values"
     for side, (_, least) in SIDES.items():
-        ratios = [ours / theirs for ours, theirs in zip(rates[side], rates["0.2.0"], strict=True)]
-        cells = map(median_with_spread, [rates["0.2.0"], rates[side], ratios])
-        yield [f"{api} puts/s: 0.2.0, {side}", *cells], statistics.median(ratios) >= least
+        ratios = [ours / theirs for ours, theirs in zip(rates[side], rates["previous"], strict=True)]
+        cells = map(median_with_spread, [rates["previous"], rates[side], ratios])
+        yield [f"{api} puts/s: previous, {side}", *cells], statistics.median(ratios) >= least
 
 
 def measure_bounds(args, api):

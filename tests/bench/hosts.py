@@ -1,5 +1,5 @@
 #!/usr/bin/env -S python3 -B
-"""Measures the reports of simulated workers: log entries, CPU time beside a release, and the view after a failover.
+"""Measures the reports of simulated workers: log entries, CPU time beside mere polls, and the view after a failover.
 
 Takes about two minutes, and needs root and a host that is otherwise idle. Exits with 1 if a target is missed.
 """
@@ -60,7 +60,6 @@ class Result:
 def parse_arguments() -> argparse.Namespace:
     parser = prepare_parser(__doc__)
     add = parser.add_argument
-    add("--baseline", type=Path, required=True, help="folder with an etcd without reports, built alike")
     add("--workers", type=int, nargs="+", default=[20, 200], help="numbers of simulated workers")
     add("--rounds", type=int, default=5, help="number of measurements")
     add("--duration", type=float, default=10, help="seconds of each; a multiple of the 5 s between exchanges")
@@ -160,20 +159,17 @@ def observe(args: argparse.Namespace, baseline: Crowd, crowd: Crowd, count: int)
 
 
 @contextlib.contextmanager
-def run_members(args: argparse.Namespace, programs: Path) -> Iterator[list[Host]]:
-    """Run three members with the `etcd` in `programs`."""
+def run_members(args: argparse.Namespace) -> Iterator[list[Host]]:
     with tempfile.TemporaryDirectory(dir=args.dir) as folder, Processes(Path(folder).absolute()) as processes:
         fleet = Fleet(args.programs.absolute(), processes, 3, logging=())
-        # Only now, since the etcdctl of a release may not make the secret.
-        fleet.programs = programs.absolute()
         for member in fleet.members:
             member.start("-peers", fleet.peers, "-cluster-size", "3", "-peer-election-timeout", "1000")
         yield [member.wait_until_served() for member in fleet.members]
 
 
 async def measure(args: argparse.Namespace, count: int) -> Result:
-    with run_members(args, args.baseline) as earlier, run_members(args, args.programs) as members:
-        baseline = Crowd(earlier, args.change_every, is_reporting=False)
+    with run_members(args) as polled, run_members(args) as members:
+        baseline = Crowd(polled, args.change_every, is_reporting=False)
         crowd = Crowd(members, args.change_every, is_reporting=True)
         workers = [
             asyncio.create_task(simulate(one, number, number / count))
@@ -206,7 +202,7 @@ def list_missed(results: dict[int, Result]) -> Iterator[str]:
 def main() -> None:
     args = parse_arguments()
     results = {count: asyncio.run(measure(args, count)) for count in args.workers}
-    head = ["workers", "polling a release, % of a core", "with reports", "difference", "difference per worker, µs/s"]
+    head = ["workers", "polling, % of a core", "with reports", "difference", "difference per worker, µs/s"]
     rows = [
         [
             str(count),

@@ -17,6 +17,8 @@ from .tool import Shop, Tool, wait_until_served
 OURS, PREVIOUS, ANSIBLE, CONSUL = "this build", "previous", "Ansible", "Consul"
 HEALTH_TIMEOUT = 30
 IDLE_SECONDS = 10
+# The highest ratio of a figure to that of the previous release.
+REGRESSION_MAX = 1.1
 FILE_SERVICES = [f"app{number}" for number in range(5)]
 
 
@@ -25,27 +27,27 @@ class Size(NamedTuple):
     at_once: str
 
 
-# The value of each row for each tool. A value is None if the tool has refused the work.
-Results = dict[str, dict[str, float | None]]
+# The value of each row for each tool.
+Results = dict[str, dict[str, float]]
 
 
 class Row(NamedTuple):
     title: str
-    value: float | None
+    value: float
     # Returns the highest value that this build may have, given the row's values and all results.
     limit: Callable[[dict[str, float], Results], float] | None = None
     is_published: bool = True
 
 
-def to_share_of_previous(share: float) -> Callable[[dict[str, float], Results], float]:
-    return lambda row, _: share * row.get(PREVIOUS, math.inf)
+def find_regression_limit(row: dict[str, float], _: Results) -> float:
+    return REGRESSION_MAX * row.get(PREVIOUS, math.inf)
 
 
 def describe_access(has_balancer: bool) -> str:
     return "behind a balancer" if has_balancer else "without a port"
 
 
-def measure_further_host(tool: Tool, size: Size, has_balancer: bool, share: float) -> Iterator[Row]:
+def measure_further_host(tool: Tool, size: Size, has_balancer: bool) -> Iterator[Row]:
     """Compare two rollouts of one host at a time, so that the canary's hold cancels out."""
     where = describe_access(has_balancer)
     balancer = tool.add_hosts(1)[0] if has_balancer else None
@@ -54,15 +56,15 @@ def measure_further_host(tool: Tool, size: Size, has_balancer: bool, share: floa
     few, many = (tool.time_good_change(tool.set_up(Shop(hosts, balancer))) for hosts in (backends[:3], backends))
     yield Row(f"one value on 3 hosts {where}, s", few)
     yield Row(f"one value on {size.hosts} hosts {where}, s", many)
-    yield Row(f"a further host {where}, s", (many - few) / (size.hosts - 3), to_share_of_previous(share))
+    yield Row(f"a further host {where}, s", (many - few) / (size.hosts - 3), find_regression_limit)
 
 
 def measure_balanced(tool: Tool, size: Size) -> Iterator[Row]:
-    return measure_further_host(tool, size, has_balancer=True, share=0.55)
+    return measure_further_host(tool, size, has_balancer=True)
 
 
 def measure_portless(tool: Tool, size: Size) -> Iterator[Row]:
-    return measure_further_host(tool, size, has_balancer=False, share=0.2)
+    return measure_further_host(tool, size, has_balancer=False)
 
 
 def measure_few(tool: Tool, size: Size) -> Iterator[Row]:
@@ -84,8 +86,8 @@ def measure_batches(tool: Tool, size: Size) -> Iterator[Row]:
     title = f"`plan` or `--check --diff` on {size.hosts} hosts, s"
     yield Row(title, tool.time_preview(shop))
 
-    def find_limit(row: dict[str, float], _: Results) -> float:
-        return min(row.get(PREVIOUS, math.inf) / 7, row.get(ANSIBLE, math.inf))
+    def find_limit(row: dict[str, float], results: Results) -> float:
+        return min(find_regression_limit(row, results), row.get(ANSIBLE, math.inf))
 
     yield Row(f"one value on {size.hosts} hosts in batches, s", tool.time_good_change(shop), find_limit)
     yield Row("the fixed waits of those batches, s", tool.sum_fixed_waits(shop))
@@ -159,7 +161,7 @@ def measure_log(tool: Oxetcd, size: Size) -> Iterator[Row]:
     hosts = tool.add_hosts(size.hosts)
     apply_file_services(tool, hosts, "one")
 
-    for work, limit in ("one edited value", to_share_of_previous(1 / 20)), ("an empty apply", None):
+    for work, limit in ("one edited value", find_regression_limit), ("an empty apply", None):
         before = tool.read_metric("oxetcd_wal_written_bytes_total")
         apply_file_services(tool, hosts, "two")
         after = tool.read_metric("oxetcd_wal_written_bytes_total")
@@ -178,15 +180,8 @@ def measure_dashboards(tool: Oxetcd, size: Size) -> Iterator[Row]:
             assert all(host.read(path) == text for path, text in files.items()), f"a dashboard differs on {host.name}"
 
     tool.write_service("grafana", first)
-    title = "`apply` of 30 dashboards of 0.5 MB, s"
-    run = tool.attempt("apply", ".")
-    if run.status != 0 and "MiB" in run.output and not any(host.read(paths[0]) for host in hosts):
-        yield Row(title, None)
-        return
-
-    assert run.status == 0, run.output[-5000:]
+    yield Row("`apply` of 30 dashboards of 0.5 MB, s", tool.ctl("apply", ".").seconds)
     check_hosts(first)
-    yield Row(title, run.seconds)
 
     tool.write_service("grafana", second)
     yield Row("`apply` of an edit to each of them, s", tool.ctl("apply", ".").seconds)

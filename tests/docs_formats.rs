@@ -1,4 +1,4 @@
-//! The samples in `docs/development/disk-format.md` and `docs/development/peer-protocol.md` against the program: what the pages
+//! The samples in `docs/development/formats.md` and `docs/development/protocols.md` against the program: what the pages
 //! show is what it writes, or what it reads.
 //!
 //! A sample is the fenced block after `<!-- sample: NAME -->`. In a hex dump each line is an offset, bytes,
@@ -33,8 +33,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 
-const DISK: &str = "disk-format.md";
-const PEER: &str = "peer-protocol.md";
+const DISK: &str = "formats.md";
+const PEER: &str = "protocols.md";
 
 /// The member n1 and the cluster of all samples, and the other member, n2.
 const N1: u64 = 0x5e3f_0c1a_2b3c_4d5e;

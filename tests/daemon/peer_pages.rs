@@ -1,4 +1,4 @@
-//! The page of the peer port that standbys ask for, against the JSON that `docs/development/peer-protocol.md` shows.
+//! The page of the peer port that standbys ask for, against the JSON that `docs/development/protocols.md` shows.
 
 use std::path::Path;
 
@@ -9,7 +9,7 @@ use crate::http::{Answer, request};
 
 /// The block after `<!-- sample: NAME -->`.
 fn sample(name: &str) -> String {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/development/peer-protocol.md");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/development/protocols.md");
     let text = std::fs::read_to_string(page).expect("the page");
     let marker = format!("<!-- sample: {name} -->\n```json\n");
     let (_, after) = text.split_once(&marker).expect("the sample's marker");

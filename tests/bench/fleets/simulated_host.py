@@ -1,4 +1,4 @@
-"""A host that only sends the requests of a worker, its hooks and its announcers; see docs/development/host-protocol.md.
+"""A host that only sends the requests of a worker, its hooks and its announcers; see docs/development/protocols.md.
 
 It never changes its member, and any failed request ends the simulation.
 """

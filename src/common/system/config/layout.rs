@@ -1,4 +1,4 @@
-//! The names in a data directory that has etcd's layout. `docs/development/disk-format.md` describes it.
+//! The names in a data directory that has etcd's layout. `docs/development/formats.md` describes it.
 
 use std::ffi::OsStr;
 use std::fs::{self, Metadata};

@@ -46,8 +46,14 @@ fn make_token() -> String {
 /// and text. Their placeholders are filled in.
 fn find_examples(is_wanted: impl Fn(&str, &str) -> bool) -> Vec<String> {
     let root = Path::new(oxetcd_testing::REPOSITORY);
-    let folders = ["", "docs/reference", "docs/run", "cloud-config"]
-        .map(|name| fs::read_dir(root.join(name)).expect("a folder"));
+    let folders = [
+        "",
+        "docs/reference",
+        "docs/run",
+        "docs/security",
+        "cloud-config",
+    ]
+    .map(|name| fs::read_dir(root.join(name)).expect("a folder"));
     let mut found = Vec::new();
     for path in folders
         .into_iter()

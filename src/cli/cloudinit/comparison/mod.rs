@@ -44,7 +44,7 @@ pub(super) enum Loss {
     #[error(
         "the document has another secret than this member, so its peers, workers and administrators would be locked \
          out. Use the fleet's secret. To replace it, first list the new secret after the present one, as \
-         docs/operate/access.md describes, or write it to /etc/credstore/etcd.peer-secret yourself"
+         docs/security/access.md#replace-the-fleets-secret describes, or write it to /etc/credstore/etcd.peer-secret yourself"
     )]
     Secret,
     #[error(

@@ -19,7 +19,7 @@ const EXPIRED_CAS: &str = "oxetcd_expired_cas";
 const MEMBER_ADVICE: &str = "renew it, then on one member at a time: systemctl restart etcd";
 
 pub const CA_ADVICE: &str =
-    "replace the CA (see docs/reference/certificates.md): most clients reject an expired one";
+    "replace the CA (see docs/security/tls.md#replace-the-ca): most clients reject an expired one";
 
 /// Checks the certificates of a member, by its metrics, or by the handshake that has kept them from us.
 pub(super) fn check_member(one: &MemberAnswer) -> Vec<Finding> {

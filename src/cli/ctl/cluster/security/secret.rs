@@ -24,7 +24,7 @@ With set -C, the shell does not overwrite an earlier secret.
 
 Start all members with -peer-secret-file naming a copy of the same file. To replace the secret, put the new one on the \
 first line of every copy, restart the members one at a time, and remove the old line once all have the new one. With \
--tls managed, first add it as the second line: see docs/operate/access.md. In a site, etcdctl site replace-secret does it all.";
+-tls managed, first add it as the second line: see docs/security/access.md#replace-the-fleets-secret. In a site, etcdctl site replace-secret does it all.";
 
 /// The command line.
 pub(crate) fn command() -> Command {
@@ -50,7 +50,7 @@ pub(crate) fn run(global: &GlobalOptions, _: &ArgMatches) -> Result<(), Exit> {
             .map_err(Exit::cannot("restore", MEMBER_SECRET_FILE))?;
         return Err(Exit::refused(format!(
             "{MEMBER_SECRET_FILE} has its secret back, because another one would lock this host out of its fleet; to \
-             replace the secret, see docs/operate/access.md, or stop etcd first"
+             replace the secret, see docs/security/access.md#replace-the-fleets-secret, or stop etcd first"
         )));
     }
 

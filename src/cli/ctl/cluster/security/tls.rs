@@ -261,7 +261,7 @@ fn warn_of_ca_expiry(global: &GlobalOptions, directory: &Path, days: u16) {
     {
         stderr::line(format_args!(
             "warning: the CA in {} is valid only until {}; after that most clients reject its certificates: replace it \
-             (see docs/reference/certificates.md)",
+             (see docs/security/tls.md#replace-the-ca)",
             ca.file.display(),
             ca.time
         ));

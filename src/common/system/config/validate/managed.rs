@@ -78,7 +78,7 @@ impl Merged {
                 is_member && config.etcd_files.is_some() && !has_snapshot(&config.data_dir),
                 tls,
                 "cannot be turned on before the data of etcd is taken over",
-                "a start with etcd's options on all hosts first; then follow \"After a switch from etcd\" in docs/reference/tls-and-users.md",
+                "a start with etcd's options on all hosts first; then follow \"After a switch from etcd\" in docs/security/tls.md",
             ),
             (
                 is_member
@@ -98,7 +98,7 @@ impl Merged {
                 tls,
                 "cannot be combined with an http URL",
                 "only https in listen-client-urls, listen-client-http-urls, advertise-client-urls, listen-peer-urls, \
-                 initial-advertise-peer-urls and initial-cluster; see \"After a switch from etcd\" in docs/reference/tls-and-users.md",
+                 initial-advertise-peer-urls and initial-cluster; see \"After a switch from etcd\" in docs/security/tls.md",
             ),
             (
                 (*is_on || has_token)

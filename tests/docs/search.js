@@ -39,7 +39,7 @@
     // These repeat the common tasks for sites, or for another special setup.
     [/site|run\/(services|deploy|secrets|patroni)|adopt|ansible|kubernetes|flatcar|fleet\.html/, 0.8],
     // A guide comes before the reference.
-    [/^docs\/(start|run|operate)\//, 1.15],
+    [/^docs\/(start|run|operate|security)\//, 1.15],
   ];
 
   // BM25's parameters k1 and b, and how many occurrences in the body equal one in the heading.

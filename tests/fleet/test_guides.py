@@ -129,7 +129,7 @@ def test_grants_a_job_a_colleague_and_a_role(site):
     worker = site.hosts["h2"]
     follow(site, "services/grant")
     guide_block("services/lock").run([*worker.enter, "bash"], timeout=site.timeout)
-    follow(site, "reboots/grant")
+    follow(site, "hosts/grant")
     worker.run("etcdctl", "reboot", "--max", "1")
 
     follow(site, "services/unit")

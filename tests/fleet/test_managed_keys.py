@@ -41,7 +41,7 @@ def list_tokens(member):
 
 def follow(fleet, heading, token_id="ID"):
     """Run the commands below a heading of access.md, as root on a member. Return their output."""
-    section = (Path(__file__).parents[2] / "docs/operate/access.md").read_text().split(f"### {heading}\n")[1]
+    section = (Path(__file__).parents[2] / "docs/security/access.md").read_text().split(f"### {heading}\n")[1]
     script = section.split("```")[1].removeprefix("text").replace("ID", token_id)
     variables = [f"PATH={fleet.programs}:{os.environ['PATH']}", f"ETCDCTL_PEERS=unix://{fleet.members[0].socket}"]
     return run("env", "-C", fleet.folder, *variables, "sh", "-ec", script)

@@ -1,4 +1,4 @@
-"""From a cluster of etcd to managed TLS, as in "After a switch from etcd" of tls-and-users.md. Needs root."""
+"""From a cluster of etcd to managed TLS, as in "After a switch from etcd" of docs/security/tls.md. Needs root."""
 
 import ssl
 

@@ -247,9 +247,9 @@ case_written_documents() {
   done
 }
 
-# reads_with_tls HOST: run the command with which docs/reference/certificates.md reads keys over TLS, and check its output.
+# reads_with_tls HOST: run the command with which docs/security/tls.md reads keys over TLS, and check its output.
 reads_with_tls() {
-  host_run "$1" "cd /root; $(print_block docs/reference/certificates.md "Certificates from files" 2)" | grep -qx /seen
+  host_run "$1" "cd /root; $(print_block docs/security/tls.md "Certificates from files" 2)" | grep -qx /seen
 }
 
 # has_no_leader HOST: whether the member of a host has lost the quorum.
@@ -264,10 +264,10 @@ case_credentials() {
     mkdir -p -m 0700 "$(host_disk "h$number")/root/.ssh"
     cp "$(host_disk h4)/root/.ssh/id_ed25519.pub" "$(host_disk "h$number")/root/.ssh/authorized_keys"
   done
-  host_run h4 "set -e; cd /root; $(print_block docs/reference/certificates.md "Certificates from files" 1)"
+  host_run h4 "set -e; cd /root; $(print_block docs/security/tls.md "Certificates from files" 1)"
   within 20 reads_with_tls h4
   host_run h4 "curl -sk https://$(host_address h1):4001/version" && fail "a client without a certificate was served"
-  host_run h4 "set -e; cd /root; $(print_block docs/reference/certificates.md "Renew certificates" 1)"
+  host_run h4 "set -e; cd /root; $(print_block docs/security/tls.md "Renew certificates" 1)"
   within 20 reads_with_tls h4
   for number in 1 2 3; do within 20 has_voters "h$number" 3; done
 

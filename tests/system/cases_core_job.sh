@@ -139,18 +139,18 @@ scenario_core_job_backup() {
   echo 'server { listen 8080; access_log /var/log/nginx/webhook.log; return 204; }' >"$(host_disk h9)/etc/nginx/conf.d/webhook.conf"
   host_run h9 systemctl start nginx
 
-  key=$(guide h1 nightly-backup/key)
-  guide h9 nightly-backup/account "PUBLIC_KEY=$key"
+  key=$(guide h1 backup/key)
+  guide h9 backup/account "PUBLIC_KEY=$key"
   # The option stands for the reader's confirmation.
-  guide h1 nightly-backup/login 'ssh -i=ssh -o StrictHostKeyChecking=accept-new -i' >/dev/null
-  guide h1 nightly-backup/copy
-  guide h1 nightly-backup/alert "https://chat.example.com=http://$(host_address h9):8080"
-  guide h1 nightly-backup/start >/dev/null
+  guide h1 backup/backup-host 'ssh -i=ssh -o StrictHostKeyChecking=accept-new -i' >/dev/null
+  guide h1 backup/copy
+  guide h1 backup/alert "https://chat.example.com=http://$(host_address h9):8080"
+  guide h1 backup/start >/dev/null
   is "" cat "$requests"
 
-  guide h1 nightly-backup/failure >/dev/null
+  guide h1 backup/failure >/dev/null
   within 60 grep 'POST /webhook' "$requests"
-  guide h1 nightly-backup/repair
+  guide h1 backup/repair
   within 60 host_run h1 etcdctl doctor
   is "$(host_run h1 'cd /var/lib/etcd-backup; sha256sum *.snap')" host_run h9 'cd /home/backups/etcd; sha256sum *'
 

@@ -188,16 +188,16 @@ case_lifecycle() {
   life_check formed open
   first=$(life_cluster_id n1)
 
-  life_run h4 "$(print_block docs/reference/certificates.md "Certificates from files" 1)"
+  life_run h4 "$(print_block docs/security/tls.md "Certificates from files" 1)"
   life_check tls tls
 
-  life_run n1 "$(print_block docs/reference/access-control.md "Access control" 1)"
+  life_run n1 "$(print_block docs/security/access.md "Access control" 1)"
   life_check access-control users
 
-  life_run h4 "$(print_block docs/reference/certificates.md "Renew certificates" 1)"
+  life_run h4 "$(print_block docs/security/tls.md "Renew certificates" 1)"
   life_check renewed users
 
-  life_run h4 "$(print_block docs/reference/certificates.md "Replace the CA" 1)"
+  life_run h4 "$(print_block docs/security/tls.md "Replace the CA" 1)"
   life_check new-ca users
 
   later=$(DPKG_DEB_COMPRESSOR_TYPE=none build_later_version 99.0.0-1)
@@ -230,8 +230,8 @@ case_lifecycle() {
   life_run n1 'etcdctl set /orders/late 1'
   life_each life_has_handled 'set /orders/late'
   life_each life_run "$(guide_text backup/empty)"
-  life_run n1 "$(print_block docs/operate/backup.md "Restore without a site" 1)"
-  for name in n2 n3; do life_run "$name" "$(print_block docs/operate/backup.md "Restore without a site" 2)"; done
+  life_run n1 "$(print_block docs/operate/backup.md "Restore a cluster" 1)"
+  for name in n2 n3; do life_run "$name" "$(print_block docs/operate/backup.md "Restore a cluster" 2)"; done
   life_each life_has_handled 'delete /orders/late'
   life_check restored users
   life_check_worker

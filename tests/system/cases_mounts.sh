@@ -82,7 +82,7 @@ scenario_late_mount_restore() {
     mv /mnt/fast/etcd /mnt/fast/old; systemctl start etcd; etcdctl set /later 1' >/dev/null
 
   host_run h1 "set -e; $(guide_text backup/empty)
-    $(print_block docs/operate/backup.md "Restore without a site" 1)" >/dev/null
+    $(print_block docs/operate/backup.md "Restore a cluster" 1)" >/dev/null
   is /boots host_run h1 etcdctl ls /
 
   # shellcheck disable=SC2016 # Expanded on the host.

@@ -123,7 +123,7 @@ scenario_older_systemd_reboot() {
   local host page init
   page=$(host_run h2 cat /run/web/page)
   init=$(host_init h2)
-  older_run "$(guide_text reboots/grant)" >/dev/null
+  older_run "$(guide_text hosts/grant)" >/dev/null
   host_run h2 systemctl start --no-block etcd-reboot
   wait_gone "$init" || fail "h2 has not rebooted"
   host_wait h2

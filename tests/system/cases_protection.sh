@@ -21,7 +21,7 @@ case_protection() {
 
   host_run h1 'groupadd apps; echo ETCD_UNIX_SOCKET_GROUP=apps >/etc/default/etcd'
   refuses_to_start h1 SupplementaryGroups=apps
-  host_run h1 "set -e; $(print_block docs/reference/hardening.md "The unix socket" 1)" >/dev/null
+  host_run h1 "set -e; $(print_block docs/security/tls.md "The unix socket" 1)" >/dev/null
   is apps host_run h1 stat -c %G /run/etcd/client.sock
 
   # The certificate is a credential, and the CA is in the configuration file.

@@ -79,18 +79,18 @@ case_reboot() {
   host_run h1 etcdctl rollout release h4 >/dev/null
 
   # All at once; h5 as after an update.
-  guide h1 reboots/pause >/dev/null
+  guide h1 hosts/pause >/dev/null
   : >"$boots"
   touch "$(fleet_shared)/stuck"
   is disabled host_run h5 'systemctl is-enabled etcd-reboot.path || true'
-  host_run h5 "$(print_block docs/operate/reboots.md "Reboot after updates" 1)" 2>/dev/null
+  host_run h5 "$(print_block docs/operate/hosts.md "Reboot after updates" 1)" 2>/dev/null
   for host in h1 h2 h3 h4; do host_run "$host" systemd-run --quiet --no-block -u by-hand -p Type=notify etcdctl reboot; done
   host_run h5 touch /run/reboot-required
   within 30 reboot_says h5 etcd-reboot "waiting for"
   within 30 reboot_says h1 by-hand "waiting for"
   reboot_update h5 etcd etcd-reboot etcd-announce@web job
   reboot_update h1 etcd by-hand
-  guide h1 reboots/allow >/dev/null
+  guide h1 hosts/allow >/dev/null
 
   # The first one loses its power on the way down.
   within 60 grep -q '^quorum ' "$boots"

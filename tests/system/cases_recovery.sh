@@ -176,8 +176,8 @@ scenario_fleet_recovery_old_hosts() {
   sleep 15
 
   site_empty_members
-  says "$(print_failure 0 host_run h1 "set -e; $(print_block docs/operate/backup.md "Restore without a site" 1)")" 'left out'
-  for host in h2 h3; do host_run "$host" "$(print_block docs/operate/backup.md "Restore without a site" 2)"; done
+  says "$(print_failure 0 host_run h1 "set -e; $(print_block docs/operate/backup.md "Restore a cluster" 1)")" 'left out'
+  for host in h2 h3; do host_run "$host" "$(print_block docs/operate/backup.md "Restore a cluster" 2)"; done
   fleet_recovery_check
 }
 

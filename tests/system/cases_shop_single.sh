@@ -54,7 +54,7 @@ scenario_single_emergency_edit() { # optional
   within 60 shop_run 'etcdctl status .'
 }
 
-# docs/operate/access.md#recover-the-fleets-secret
+# docs/security/access.md#recover-the-fleets-secret
 scenario_single_lost_secret() { # optional
   shop_run 'rm -r ~/.config/etcdctl; umask 077; ssh root@h2 cat /etc/credstore/etcd.peer-secret >~/copy'
   print_failure 0 shop_run 'etcdctl site login --secret-file ~/copy --name new-laptop; etcdctl plan .' >/dev/null

@@ -120,15 +120,15 @@ scenario_site_reboot() {
   site_apply >/dev/null &
   applying=$!
   within 60 site_has_events down 1
-  site_guide alice reboots/reboot "h1 h2 h3=$addresses" >/dev/null
+  site_guide alice hosts/reboot "h1 h2 h3=$addresses" >/dev/null
   wait "$applying"
   for host in "${hosts[@]}"; do within 240 site_has_rebooted "$host"; done
   within 120 host_run h1 "etcdctl reboot --status | grep -x 'Available: 1'"
-  within 30 site_guide alice reboots/rebooted "h1 h2 h3=$addresses"
+  within 30 site_guide alice hosts/rebooted "h1 h2 h3=$addresses"
   site_check_no_outage "$new"
   is 1 site_count_down
   # The reboot may end the command before it has returned.
-  guide h6 reboots/balancer >/dev/null 2>&1 || true
+  guide h6 hosts/balancer >/dev/null 2>&1 || true
   within 120 site_has_rebooted h6
   within 60 is_active h6 etcd-hooks
   within 60 site_serves "$new" h4 h5

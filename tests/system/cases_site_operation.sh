@@ -47,7 +47,7 @@ scenario_site_maintenance() {
   id=$(host_run h4 cat /etc/machine-id)
   host_run h4 etcdctl set "$lock/hosts/$id" '{"name":"h4","worker":true}' >/dev/null
   host_run h4 etcdctl set "$lock/semaphore" "{\"semaphore\":0,\"max\":1,\"holders\":[\"$id\"]}" >/dev/null
-  site_guide alice reboots/release h3=h4 >/dev/null
+  site_guide alice hosts/release h3=h4 >/dev/null
   within 10 reboot_is_free
   is_active h1 etcd-backup.timer
   for host in h1 h4; do

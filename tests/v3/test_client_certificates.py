@@ -80,7 +80,7 @@ REFUSED = {
     "other mailbox": constrain("email:u@b.test"),
     "other URI": constrain("URI:spiffe://a.test/u"),
 }
-# Only etcd accepts these; docs/reference/certificates.md lists them.
+# Only etcd accepts these; docs/security/tls.md lists them.
 UNSUPPORTED = {
     "ECDSA with SHA-512": [Link(CA), Link(options="-sha512")],
     "P-521": [Link(CA), Link(key="P-521")],

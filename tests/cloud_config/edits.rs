@@ -1,6 +1,7 @@
 //! Hook files and templates that were edited on the host.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 
 use crate::case::Host;
 use crate::command_line::{case, run, stderr_of};
@@ -55,7 +56,10 @@ fn an_edit_stays_until_the_document_changes_that_file() {
         write(&host, path, "edited");
         assert!(apply(&host, &document.replace("first", "second")).contains("is saved as"));
         assert!(read(&host, path).contains("second"));
-        assert_eq!(read(&host, &format!("{path}.edited")), "edited");
+        let copy = format!("{path}.edited");
+        assert_eq!(read(&host, &copy), "edited");
+        let mode = fs::metadata(host.path(&copy)).expect("a copy").mode();
+        assert_eq!(mode & 0o777, 0o600);
     }
 }
 

@@ -82,6 +82,21 @@ def test_a_host_that_has_made_backups_as_a_client_continues(host):
     assert host.is_due()
 
 
+def test_a_renamed_backup_is_not_deleted(programs, processes):
+    member = Fleet(programs, processes, 1).members[0].start().wait_until_served()
+    folder = processes.folder / "backups"
+    folder.mkdir()
+
+    member.ctl("snapshot", "save", "--keep", "1", folder)
+    [first] = folder.iterdir()
+    renamed = first.rename(folder / "etcd-before-the-upgrade.snap")
+    generated = folder / "etcd-20000101T000000Z.snap"
+    generated.write_bytes(renamed.read_bytes())
+
+    member.ctl("snapshot", "save", "--keep", "1", folder)
+    assert (renamed.exists(), generated.exists()) == (True, False)
+
+
 def test_backups_leave_a_member_the_space_for_its_snapshots(programs, processes, host):
     member = Fleet(programs, processes, 1, logging=()).members[0].start().wait_until_served()
     run(programs / "etcdctl", "-C", f"unix://{member.socket}", "set", "/large", stdin=os.urandom(MIB // 2).hex())

@@ -226,6 +226,7 @@ def test_the_lock_is_held_from_the_drain_until_the_services_are_back(machines, f
     assert (w1.count_reboots(), w1.list_drains()) == (1, ["reboot"])
     assert not is_announced(n1, "/services/web")
     assert n1.host.ctl("get", "--consistent", LOCK) == f'{{"semaphore":0,"max":1,"holders":["{w1.id}"]}}\n'
+    assert "ttl" not in json.loads(request(n1.host.as_root(), "GET", f"/v2/keys{LOCK}")[1])["node"]
     assert f"w1    {w1.id}" in w2.host.ctl("reboot", "--status")
 
     waiting = w2.start("reboot")

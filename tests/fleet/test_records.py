@@ -86,6 +86,17 @@ def restore(fleet, label, backup):
     return host.start().wait_until_served()
 
 
+def test_a_user_sees_only_the_rollouts_of_keys_that_it_may_read(programs, processes):
+    fleet = Fleet(programs, processes, 1)
+    member = fleet.start_member(fleet.members[0]).wait_until_served()
+    assert take_step(member, "ask", set_key(member, 8080)) == "accepted"
+    member.ctl("role", "add", "outsider")
+
+    for role, keys in ("reader", ["/config/app"]), ("outsider", []):
+        status, records = call(connect(member.port, fleet.add_client(role, role)), "GET", "/v2/rollouts")
+        assert (status, [rollout["key"] for rollout in records["rollouts"]]) == (200, keys)
+
+
 def test_a_failure_halts_until_resume(member, worker):
     assert "no such hook" in member.ctl("rollout", "wait", "/config/app", status=4)
     index = set_key(member, 90000)

@@ -31,6 +31,8 @@ def test_a_running_service_is_adopted_only_with_equal_files_and_outlasts_the_sit
     assert "/srv/web.conf" in printed and "edited by hand" not in printed
     assert printed.count("has not written it") == 1 and "etcdctl site diff w1\n" in printed and "HOST" not in printed
     wait_for(lambda: "edited by hand" in site.attempt("site", "diff", "w1").stdout, "the diff is shown", interval=0.5)
+    refused = site.add_client("ci", "production.apply").attempt("site", "diff", "w1")
+    assert refused.returncode != 0 and "edited by hand" not in refused.stdout + refused.stderr
 
     site.write("services/web/files/srv/web.conf", "edited by hand\n")
     printed = site.ctl("apply", ".")

@@ -26,7 +26,7 @@ write_files:
           proxy: readonly
           peers: [10.0.0.1:4001, 10.0.0.2:4001, 10.0.0.3:4001]
         hooks:
-          # docs/run/balancers.md explains this hook, and has one for HAProxy.
+          # docs/rollouts/balancers.md explains this hook, and has one for HAProxy.
           - name: nginx
             key: /services/web
             templates:

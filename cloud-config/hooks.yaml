@@ -34,7 +34,7 @@ write_files:
                     timeout connect 5s
                     timeout client 30s
                     timeout server 30s
-                    # For keep-alive clients during a reload; see docs/run/balancers.md.
+                    # For keep-alive clients during a reload; see docs/rollouts/balancers.md.
                     option idle-close-on-response
                     option redispatch 1
                   frontend web

@@ -1,4 +1,4 @@
-"""The recipes of docs/run/balancers.md with real nginx and HAProxy, and the requests that fail without them. Needs root."""
+"""The recipes of docs/rollouts/balancers.md with real nginx and HAProxy, and the requests that fail without them. Needs root."""
 
 import contextlib
 import os
@@ -65,7 +65,7 @@ class Balancer:
             host.processes.callback(backend.stop)
 
     def write_hook(self, edits):
-        [recipe] = [block for block in blocks("docs/run/balancers.md") if block.section == self.section]
+        [recipe] = [block for block in blocks("docs/rollouts/balancers.md") if block.section == self.section]
         text = "\n".join(recipe.lines)
         for old, new in (self.list_local_settings() | edits).items():
             assert old in text

@@ -184,7 +184,7 @@ def test_only_a_writer_sees_earlier_values_and_root_can_opt_out(programs, proces
 
 def read_recipe(name, folder):
     """Return the hook of a recipe without its commands, and with its files in `folder`."""
-    hook = yaml.safe_load("\n".join(guide_block(f"{name}/hook").lines))
+    hook = yaml.safe_load("\n".join(guide_block(f"recipes/{name}-hook").lines))
     files = [file | {"dest": str(folder / pathlib.Path(file["dest"]).name)} for file in hook["files"]]
     return {"key": hook["key"], "files": files}
 

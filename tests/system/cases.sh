@@ -718,7 +718,7 @@ case_readme() {
   host_run h2 'etcdctl set /a 2'
   # The block on hooks: the hook's own service replaces the one for all hooks.
   printf 'key: /services\ncommand: touch /run/proxy\n' >"$(host_disk h2)/etc/etcd/hooks.d/proxy.yaml"
-  host_run h2 "export PAGER=cat; $(print_block docs/reference/hook-service.md "Running hooks" 1)" >/dev/null
+  host_run h2 "export PAGER=cat; $(print_block docs/hooks/hooks.md "Running hooks" 1)" >/dev/null
   within 10 is_active h2 etcd-hook@proxy
   is inactive host_run h2 'systemctl is-active etcd-hooks || true'
   host_run h2 'etcdctl set /services 1'

@@ -36,20 +36,20 @@ case_core_job() { # optional
 }
 
 scenario_core_job_command() {
-  guide h1 run-command/hook
-  guide h1 run-command/start >/dev/null
-  within 60 guide h1 run-command/status
-  guide h1 run-command/change >/dev/null
-  within 60 guide h1 run-command/result
+  guide h1 guide/event-hook
+  guide h1 guide/event-start >/dev/null
+  within 60 guide h1 guide/event-status
+  guide h1 guide/event-change >/dev/null
+  within 60 guide h1 guide/event-result
 }
 
 scenario_core_job_file() {
   local block
   host_run h1 systemctl start nginx
-  guide h1 config-file/hook
-  guide h1 config-file/start >/dev/null
+  guide h1 guide/file-hook
+  guide h1 guide/file-start >/dev/null
   within 60 host_run h1 "etcdctl host show h1 | grep ' web .*up to date'"
-  for block in config-file/set config-file/rejected config-file/correct config-file/preview; do guide h1 "$block" >/dev/null; done
+  for block in guide/file-set guide/file-rejected guide/file-correct guide/file-preview; do guide h1 "$block" >/dev/null; done
   host_run h1 curl -fsS -o /dev/null http://127.0.0.1:8080/
 }
 
@@ -57,10 +57,10 @@ scenario_core_job_safe_change() {
   local host block
   for host in "${CORE_HOSTS[@]}"; do
     host_run "$host" systemctl start nginx
-    guide "$host" safe-change/hook
+    guide "$host" guide/safe-hook
   done
-  within 120 guide h1 safe-change/status
-  for block in safe-change/good safe-change/bad safe-change/history; do guide h1 "$block" >/dev/null; done
+  within 120 guide h1 guide/safe-status
+  for block in guide/safe-good guide/safe-bad guide/safe-history; do guide h1 "$block" >/dev/null; done
 
   for host in "${CORE_HOSTS[@]}"; do
     host_run "$host" 'grep -q 16m /etc/nginx/conf.d/web.conf && curl -fsS -o /dev/null http://127.0.0.1:8080/'

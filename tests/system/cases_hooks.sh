@@ -403,7 +403,7 @@ scenario_hooks_new() {
 }
 
 scenario_hooks_manual() {
-  guide h1 config-file/restart
+  guide h1 guide/file-restart
   hooks_set /config/journal/size 500M
   within 60 hooks_run 'journalctl -u systemd-journald | grep -E "max 500(\.0)?M"'
 

@@ -41,7 +41,7 @@ loading_check_following() {
 
 # loading_print_haproxy_hook: print the hook of the manual, without the retries that would hide a failed request.
 loading_print_haproxy_hook() {
-  print_section docs/run/balancers.md HAProxy | sed -n '/^key:/,/^wait:/p' | sed 's/bind :80/bind :81/; s/retries 3/retries 0/'
+  print_section docs/rollouts/balancers.md HAProxy | sed -n '/^key:/,/^wait:/p' | sed 's/bind :80/bind :81/; s/retries 3/retries 0/'
 }
 
 case_loading() {

@@ -133,7 +133,7 @@ case_reboot_waits() {
     '[Install]' WantedBy=multi-user.target >"$disk/etc/systemd/system/web.service"
   host_boot h1
   within 60 is_active h1 etcd
-  host_run h1 "systemctl enable web; $(print_block docs/reference/announcements.md "The announce unit" 1)" 2>/dev/null
+  host_run h1 "systemctl enable web; $(print_block docs/rollouts/balancers.md "The announce unit" 1)" 2>/dev/null
   within 30 reboot_says h1 etcd-announce@web announcing
   host_run h1 'touch -d "+2.9 seconds" /root/earliest; systemctl restart web'
   host_run h1 'test /root/at-stop -nt /root/earliest && test ! -s /root/at-stop' || fail "web has stopped too early"

@@ -140,7 +140,7 @@ cloud_boot_fleet() {
 
   hooks=$(host_disk lb61)/etc/etcd/hooks.d
   # shellcheck disable=SC2016 # The backticks are the fence of a block.
-  print_section docs/run/balancers.md nginx | sed -n '/^```yaml$/,/^```$/{/^```/d; s/example\.com/example.internal/; p}' >"$hooks/nginx.new"
+  print_section docs/rollouts/balancers.md nginx | sed -n '/^```yaml$/,/^```$/{/^```/d; s/example\.com/example.internal/; p}' >"$hooks/nginx.new"
   mv "$hooks/nginx.new" "$hooks/nginx.yaml"
   within 60 cloud_serves hello
   cloud_guide replaceable-hosts/change >/dev/null

@@ -1,4 +1,4 @@
-# Cases for the units of docs/reference/announcements.md and docs/reference/locks.md.
+# Cases for the units of docs/rollouts/balancers.md and docs/hooks/locks.md.
 #
 # shellcheck shell=bash
 
@@ -63,13 +63,13 @@ case_announce_and_lock() {
   printf '[Service]\nExecStart=/bin/sleep infinity\nRestart=always\nRestartSec=2\n' >"$units/web.service"
   printf '#!/bin/sh\nsleep infinity & wait\n' >"$(host_disk h1)/usr/local/bin/scheduler"
   chmod +x "$(host_disk h1)/usr/local/bin/scheduler"
-  sed -n '/^# .*scheduler.service$/,/^WantedBy/p' docs/reference/locks.md | tee "$units/first.service" >"$units/second.service"
+  sed -n '/^# .*scheduler.service$/,/^WantedBy/p' docs/hooks/locks.md | tee "$units/first.service" >"$units/second.service"
   host_boot h1
   within 60 is_active h1 etcd
   name=$(host_run h1 cat /proc/sys/kernel/hostname)
   key=/services/web/$name
 
-  host_run h1 "$(print_block docs/reference/announcements.md "The announce unit" 1)"
+  host_run h1 "$(print_block docs/rollouts/balancers.md "The announce unit" 1)"
   within 20 has_status h1 etcd-announce@web "announcing $key"
   is "$(host_address h5):8080" host_run h1 etcdctl get "$key"
   host_run h1 systemctl stop web

@@ -1,4 +1,4 @@
-# nginx follows the web services that the workers announce. docs/run/balancers.md explains this hook, and has one for HAProxy.
+# nginx follows the web services that the workers announce. docs/rollouts/balancers.md explains this hook, and has one for HAProxy.
 key: [/services/web, /system/balancer]
 vars: [/system/balancer/vars.yml]
 templates:

@@ -49,7 +49,9 @@ fn find_examples(is_wanted: impl Fn(&str, &str) -> bool) -> Vec<String> {
     let folders = [
         "",
         "docs/reference",
-        "docs/run",
+        "docs/cluster",
+        "docs/hooks",
+        "docs/rollouts",
         "docs/security",
         "cloud-config",
     ]

@@ -23,7 +23,7 @@ ProtectKernelTunables=no
 ProtectSystem=no
 """
 
-# The defaults in docs/reference/rollouts.md, in seconds.
+# The defaults in docs/rollouts/rollouts.md, in seconds.
 DRAIN = 2.1
 FIRST_HOLD = 10
 LATER_HOLD = 1

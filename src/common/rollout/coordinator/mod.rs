@@ -1,4 +1,4 @@
-//! Enforces the rules of rollouts, drains and reboots (see `docs/reference/rollouts.md`) from cluster version
+//! Enforces the rules of rollouts, drains and reboots (see `docs/rollouts/rollouts.md`) from cluster version
 //! 6 on.
 //!
 //! The leader calls [`Coordinator::decide`] for each request and on a timer. A decision has three

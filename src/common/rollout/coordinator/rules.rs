@@ -1,4 +1,4 @@
-//! The safety rules of `docs/reference/rollouts.md`. The simulation tests disable one rule at a time, to
+//! The safety rules of `docs/rollouts/rollouts.md`. The simulation tests disable one rule at a time, to
 //! prove that the tests can detect a violation of each rule.
 
 /// A rollout safety rule. Code that enforces a rule calls [`Rule::applies`], so searching for the variant finds that code.

@@ -44,7 +44,7 @@ pub(super) fn invite(
          Next, do the same on your own hosts. The guides are in {}:\n\n\
          1. Install the package:                    docs/start/install.md\n\
          2. Set up three hosts by a cloud-config:   docs/start/three-hosts.md\n\
-         3. Change a service safely, with a hook:   docs/run/safe-change.md\n\n\
+         3. Change a service safely, with a hook:   docs/hooks/guide.md\n\n\
          Press Ctrl-C to stop the cluster and remove its directory.",
         hosts[0].client_address,
         sandbox.directory,

@@ -1,5 +1,5 @@
 //! The state machine that takes one host through a change or a rollback. It does no I/O.
-//! `docs/reference/rollouts.md` describes its behaviour in rules 5 to 8.
+//! `docs/rollouts/rollouts.md` describes its behaviour in rules 5 to 8.
 //!
 //! ```text
 //! Withdrawing -> Replacing -> Command -> Verifying -> Returning

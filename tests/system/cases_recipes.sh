@@ -253,7 +253,7 @@ scenario_recipes_environment() {
   change=$(guide h1 recipes/environment-wrong | sed -n 's/^Change \([0-9]*\) failed.*/\1/p')
   is 1 recipe_count_restarted "$since"
   is 4 recipe_count_apps 4 "$new"
-  guide h1 outcomes/show "show 9=show $change" "change 9=change $change" >/dev/null
+  guide h1 outcomes/show "show 9=show $change" "change 9=change $change" "by 10=by $((change + 1))" >/dev/null
   is 0 recipe_count "{ journalctl -u 'etcd*'; etcdctl history --show $change; } 2>&1 | grep -e old-word -e wrong-word"
 
   # A change stays on one host until the pause ends.
@@ -291,6 +291,7 @@ recipe_boot_without() {
   fingerprint=$(host_run h1 ssh-keygen -lf "/root/$1.pub" | cut -d ' ' -f 2)
   host_cut "$2"
   host_start "$2"
+  # shellcheck disable=SC2016 # The host expands it.
   within 90 host_run "$2" 'systemctl is-active ssh && test "$(systemctl show -P MainPID etcd)" != 0'
   host_run "$2" test ! -e /root/.ssh/authorized_keys2
 

@@ -407,24 +407,24 @@ scenario_hooks_manual() {
   hooks_set /config/journal/size 500M
   within 60 hooks_run 'journalctl -u systemd-journald | grep -E "max 500(\.0)?M"'
 
-  hooks_add_example log run/run-command 1
+  hooks_add_example log hooks/guide 4
   hooks_set /orders/a/1 paid
   within 60 hooks_run 'grep -x "set /orders/a/1 paid" /var/log/orders.log'
 
   hooks_run 'mkdir -p /etc/zookeeper/conf /srv/health; echo ok >/srv/health/health'
   hooks_start_unit zookeeper 'cat /etc/zookeeper/conf/zoo.cfg'
   hooks_set /config/zookeeper/zoo.cfg tickTime=1
-  hooks_add_example zookeeper reference/rollouts 1
+  hooks_add_example zookeeper rollouts/rollouts 2
   hooks_set /config/zookeeper/zoo.cfg tickTime=2
   hooks_wait_for zookeeper 'start tickTime=2'
 
   hooks_start_unit web 'cat /etc/web.env /tmp/web.conf' ExecStart= 'ExecStart=python3 -m http.server -d /srv/health 8080'
-  hooks_add_example web reference/hook-rollouts 1
+  hooks_add_example web rollouts/rollouts 1
   hooks_set /config/web/threads 6
   hooks_wait_for web 'start THREADS=6'
 
   hooks_set /config/web/vars.yml '{workers: 1, allow: [a]}'
-  hooks_add_example vars reference/templates 2
+  hooks_add_example vars hooks/templates 2
   hooks_set /config/web/vars.yml '{workers: 4, allow: [a, b]}'
   hooks_wait_for web 'reload THREADS=6 threads 8 allow a b'
 }
@@ -434,13 +434,13 @@ scenario_hooks_manual_balancers() {
   hooks_run 'mkdir -p /srv/backend; echo ok >/srv/backend/index.html; systemctl start nginx haproxy
     systemd-run -q python3 -m http.server -d /srv/backend 8090'
 
-  hooks_add_example shortest reference/hooks 1
+  hooks_add_example shortest hooks/hooks 1
   reloads=$(hooks_run "$count")
   hooks_set /services/web/a 127.0.0.1:1
   within 60 hooks_run "[ \$($count) -gt $reloads ]"
   hooks_remove shortest
 
-  hooks_add_example postgres reference/templates 1
+  hooks_add_example postgres hooks/templates 1
   reloads=$(hooks_run "$count")
   host_run h1 etcdctl v3 put /service/demo/members/pg1 '{"conn_url":"postgres://127.0.0.1:5432/a"}' >/dev/null
   host_run h1 etcdctl v3 put /service/demo/leader pg1 >/dev/null
@@ -449,7 +449,7 @@ scenario_hooks_manual_balancers() {
   hooks_set /config/web/ticket.key secret
   hooks_set /config/web/www/index.html hello
   hooks_set /config/web/site.conf 'server { listen 82; root /srv/www; }'
-  hooks_add_example pages reference/hooks 2
+  hooks_add_example pages hooks/hooks 2
   hooks_set /config/web/site.conf 'server { listen 83; root /srv/www; }'
   within 60 hooks_serves 127.0.0.1:83 hello
 
@@ -460,13 +460,13 @@ scenario_hooks_manual_balancers() {
   hooks_set /config/web/site.conf 'server { listen 83; root /srv/www; }'
   within 60 hooks_has_status pages 'up to date'
 
-  hooks_add_example nginx run/balancers 1
+  hooks_add_example nginx rollouts/balancers 1
   hooks_set /services/web/a 127.0.0.1:8090
   within 60 hooks_serves 127.0.0.1 ok
   hooks_run 'systemctl stop nginx'
 
   hooks_set /services/web/a 127.0.0.1:1
-  hooks_add_example haproxy run/balancers 2
+  hooks_add_example haproxy rollouts/balancers 2
   hooks_set /services/web/a 127.0.0.1:8090
   within 60 hooks_serves 127.0.0.1 ok
 }

@@ -44,7 +44,8 @@ impl ClusterVersion {
     /// The history retains the changes that rollouts still need, however many writes follow them.
     pub const V10: Self = Self(10);
 
-    /// The history records every write of a permanent key that a state hook watches.
+    /// The history records every write of a permanent key that a state hook watches, and the leader
+    /// keeps the deadlines of renewed leases.
     pub const V11: Self = Self(11);
 
     /// The lowest version at which a member serves. Data of a lower version is migrated to it at the start.

@@ -85,6 +85,7 @@ def to_flat_layout(directory):
     shutil.rmtree(directory)
     own.rename(directory)
     (directory / "defaults").unlink()
+    (directory / "guarded").unlink()
 
 
 def to_outer_layout(member):
@@ -180,6 +181,30 @@ def test_a_wipe_keeps_etcds_default_ports(switched, programs, wipe):
         assert "localhost:2380" in run(programs / "etcd", "-config=", "-print-config", "-data-dir", member.directory)
         assert read_after_start(cluster, member) is None
         assert "localhost:2380" in run(programs / "etcd", "-config=", "-print-config", "-data-dir", member.directory)
+
+
+@pytest.mark.parametrize(("unwanted", "value"), [("member/oxetcd", None), ("member/oxetcd/guarded", "new")])
+def test_a_wipe_of_only_etcds_folders_needs_a_choice(any_member, folder, unwanted, value):
+    cluster, member = any_member
+    member.stop()
+    run("rm", "-rf", member.directory / "member/wal", member.directory / "member/snap")
+
+    assert "has been deleted or replaced" in start_failing(cluster, member)
+    (member.directory / unwanted).rename(folder / "unwanted")
+    assert read_after_start(cluster, member) == value
+
+
+@pytest.mark.parametrize(("unwanted", "value"), [("member/oxetcd", "old"), ("member/oxetcd/guarded", "new")])
+def test_an_archive_of_etcd_over_member_needs_a_choice(switched, folder, version, unwanted, value):
+    cluster, member = switched
+    member.stop()
+    run("tar", "czf", folder / "old.tgz", "-C", member.directory / "member/before-switch", ".")
+    shutil.rmtree(member.directory / "member/before-switch")
+    run("tar", "xzf", folder / "old.tgz", "-C", member.directory / "member")
+
+    assert "has been deleted or replaced" in start_failing(cluster, member)
+    (member.directory / unwanted).rename(folder / "unwanted")
+    assert read_after_start(cluster, member) == value
 
 
 def test_a_wipe_leaves_the_operators_files_alone(any_member):

@@ -8,8 +8,8 @@ use std::path::Path;
 use tracing::{info, warn};
 
 use oxetcd_system::config::layout::{
-    ETCD_FOLDER, INNER_FOLDER, INNER_GUARD, OUTER_GUARD, OWN_FOLDER, RETIRED_FOLDER,
-    has_outer_folder, remove_stale_entries,
+    ETCD_FOLDER, GUARD_MARKER, INNER_FOLDER, INNER_GUARD, OUTER_GUARD, OWN_FOLDER, RETIRED_FOLDER,
+    has_outer_folder, is_guard, remove_stale_entries,
 };
 use oxetcd_system::config::{Defaults, MemberConfig};
 use oxetcd_system::host::{Failure, private_directory};
@@ -23,7 +23,7 @@ use crate::migrate::layout;
 ///
 /// # Errors
 ///
-/// [`Failure`]: the directory is in use, cannot be written, or has two stores.
+/// [`Failure`]: the directory is in use, cannot be written, has two stores, or has lost its guard.
 pub fn arrange_directory(config: &mut MemberConfig) -> Result<(), Failure> {
     layout::move_flat_files(config)?;
     if config.data_dir == config.data_root {
@@ -31,6 +31,7 @@ pub fn arrange_directory(config: &mut MemberConfig) -> Result<(), Failure> {
     }
 
     install_restore(config)?;
+    check_guard(&config.data_root)?;
     layout::move_outer_folder(config)?;
     let (root, own) = (&config.data_root, &config.data_dir);
     if *own == root.join(INNER_FOLDER) && has_outer_folder(root) {
@@ -56,6 +57,23 @@ pub fn arrange_directory(config: &mut MemberConfig) -> Result<(), Failure> {
 pub fn has_keys_outside(config: &MemberConfig) -> bool {
     let root = &config.data_root;
     config.data_dir == root.join(OWN_FOLDER) || config.data_dir == *root && config.is_etcd3
+}
+
+/// Fails if the guard is gone while our files are not. A script has then deleted or replaced what it took for
+/// etcd's data, so it expects other keys than ours.
+fn check_guard(root: &Path) -> Result<(), Failure> {
+    let (guard, marker) = (root.join(INNER_GUARD), root.join(GUARD_MARKER));
+    if !marker.exists() || is_guard(&guard) {
+        return Ok(());
+    }
+
+    Err(Failure::Directory(format!(
+        "{guard} has been deleted or replaced, but the keys are in {own}, and have not changed. To wipe the member or to use \
+         the new files, move {own} out of the data directory. To keep the present keys, delete {marker}",
+        guard = guard.display(),
+        own = root.join(INNER_FOLDER).display(),
+        marker = marker.display()
+    )))
 }
 
 /// Sets the folder `oxetcd` aside if it only repeats the one in `member`, as after a copy that has followed the link.
@@ -124,6 +142,7 @@ fn guard_member(root: &Path) -> io::Result<()> {
     move_etcd_files(&member)?;
     retire_record(&root.join(INNER_FOLDER))?;
     create_guard(&root.join(INNER_GUARD))?;
+    create_guard(&root.join(GUARD_MARKER))?;
 
     // Undo `remove_member`, if the keys have been outside.
     let (outside, inside) = (root.join(RETIRED_FOLDER), member.join(RETIRED_FOLDER));

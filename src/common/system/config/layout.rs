@@ -29,6 +29,9 @@ pub const RETIRED_FOLDER: &str = "before-switch";
 /// The guard of a folder `member` that has our files. etcd needs a folder of this name, and so does a copy of `snap/db`.
 pub const INNER_GUARD: &str = "member/snap";
 
+/// The file that shows that [`INNER_GUARD`] has been created, so that a start notices if a script has removed it.
+pub const GUARD_MARKER: &str = "member/oxetcd/guarded";
+
 /// The guard of a data directory whose keys must stay in [`OWN_FOLDER`], and which therefore has no `member`. etcd takes it for
 /// the folder of a proxy, and fails.
 pub const OUTER_GUARD: &str = "proxy";
@@ -47,7 +50,7 @@ pub fn has_outer_folder(root: &Path) -> bool {
 }
 
 /// Returns whether `path` is a guard. A crash or a full disk may have cut its text short.
-pub(super) fn is_guard(path: &Path) -> bool {
+pub fn is_guard(path: &Path) -> bool {
     let is_short = |file: Metadata| file.is_file() && file.len() <= GUARD_TEXT.len() as u64;
     fs::metadata(path).is_ok_and(is_short)
         && fs::read_to_string(path).is_ok_and(|text| GUARD_TEXT.starts_with(&text))

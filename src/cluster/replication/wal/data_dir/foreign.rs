@@ -105,6 +105,7 @@ fn is_own(name: &str) -> bool {
         super::ETCD3_MARKER,
         super::RESTORED_MARKER,
         super::DEFAULTS_FILE,
+        super::GUARD_MARKER,
     ];
     ours.contains(&name)
         || super::copy::FOLDERS.contains(&name)

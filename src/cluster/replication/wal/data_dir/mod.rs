@@ -70,6 +70,9 @@ const RESTORED_MARKER: &str = "restored";
 /// The file in which a restore names the default options of the member.
 const DEFAULTS_FILE: &str = "defaults";
 
+/// The file that shows that a guard keeps etcd from starting beside this directory.
+const GUARD_MARKER: &str = "guarded";
+
 /// A data directory, locked for this process while this value lives.
 #[derive(Debug)]
 pub struct DataDir {

@@ -6,6 +6,7 @@ import subprocess
 
 import pytest
 from fixture.gateway import encode
+from fixture.manual import guide_block
 from fixture.processes import TIMEOUT, run, wait_for
 from fixture.switch import put_back_etcd_files
 
@@ -262,7 +263,7 @@ def test_scripts_fail_on_member_after_a_switch_by_0_9_0(outside, programs, folde
 def test_the_operator_can_move_the_keys_of_a_switch_by_0_9_0_into_member(outside, programs):
     cluster, member = outside
     member.stop()
-    run("sh", "-c", 'cd "$0" && mkdir member && chown --reference=oxetcd member && mv oxetcd member', member.directory)
+    guide_block("from-etcd/move-keys", {"/var/lib/etcd/default": member.directory}).run()
     cluster.switch(member)
     assert member.gateway.list("k") == {"k": "new"} and not find_layout_warnings(programs, member)
 

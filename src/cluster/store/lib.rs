@@ -9,6 +9,7 @@
 //! - `state`: members, join permits, applied command ids, idempotency keys, alarms and counters.
 //! - `apply`: one file per kind of command. Changing how a command is applied needs a new cluster
 //!   version.
+//! - `effort`: whether a command takes long to apply.
 //! - `watch`: the event history, and the lookup of an event's watchers.
 //! - `mvcc`: the v3 keyspace.
 //! - `audit`: the history of who changed what, and the atomic multi-key writes of `etcdctl apply`
@@ -25,6 +26,7 @@ mod apply;
 mod audit;
 pub mod codec;
 pub mod command;
+mod effort;
 pub mod encoding;
 pub mod error;
 pub mod event;
@@ -91,6 +93,12 @@ use state::members::Members;
 use state::permits::Permits;
 use tree::Tree;
 use watch::history::History;
+
+/// The approximate memory of a v2 key or directory, besides its name and its value.
+const NODE_BYTES: usize = 256;
+
+/// The approximate memory of the index entry for a v2 key's TTL, or for a v3 key's lease.
+const EXPIRY_BYTES: usize = 96;
 
 /// The replicated state of the cluster, such as keys, members and access rules, plus operation
 /// counters for statistics.
@@ -308,6 +316,13 @@ impl Store {
             event_bytes: self.history.bytes(),
             oldest_index: self.history.dropped() + 1,
         }
+    }
+
+    /// Returns the approximate memory that the keys need beyond [`Size::bytes`]. It is most of the
+    /// memory of a small v2 key.
+    pub fn count_index_bytes(&self) -> usize {
+        let expiring = self.tree.count_deadlines() + self.leases().count_keys();
+        self.tree.nodes().len() * NODE_BYTES + expiring * EXPIRY_BYTES
     }
 
     /// Returns the node at `path`. The lookup is cheap enough to do under a lock. Listing a

@@ -40,6 +40,13 @@ pub(super) struct WrittenKey {
     pub(super) after: Option<StoredKey>,
 }
 
+impl WrittenKey {
+    /// Returns whether the write has removed a key that had a TTL or a lease.
+    pub(super) fn is_expiring_removal(&self) -> bool {
+        self.after.is_none() && self.before.as_ref().is_some_and(|old| old.is_temporary)
+    }
+}
+
 /// The rule for when a write records its caller as the author of a value. It applies to ordinary
 /// writes, not to `etcdctl apply` or `undo`.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -129,55 +136,45 @@ impl Store {
         }
     }
 
-    /// Records whether each value in `written` has an authenticated author. Used for writes other
-    /// than `apply` and `undo`.
+    /// Records whether the written value has an authenticated author. Used for writes other than
+    /// `apply` and `undo`.
     ///
-    /// Returns the keys whose previous values had an authenticated author. An undo of this write
-    /// can restore that status only for these keys.
+    /// Returns whether the previous value had an authenticated author. Only then can an undo of
+    /// this write restore that status.
     pub(super) fn prove_write(
         &mut self,
         api: Api,
-        written: &[WrittenKey],
+        WrittenKey { key, before, after }: &WrittenKey,
         authorship: Authorship,
-    ) -> BTreeSet<ByteString> {
-        let mut proven_before = BTreeSet::new();
-        if !self.follows(Rule::WritesLeaveProofs) {
-            return proven_before;
+    ) -> bool {
+        if !self.follows(Rule::WritesLeaveProofs) || !self.audit.tracked(api).contains(key) {
+            return false;
         }
 
-        for WrittenKey { key, before, after } in written {
-            if !self.audit.tracked(api).contains(key) {
-                continue;
-            }
+        let was_proven = before
+            .as_ref()
+            .is_some_and(|old| self.is_proven(api, key, old));
 
-            let was_proven = before
-                .as_ref()
-                .is_some_and(|old| self.is_proven(api, key, old));
-            if was_proven {
-                proven_before.insert(key.clone());
-            }
-
-            let permanent = after.as_ref().filter(|new| !new.is_temporary);
-            let proven = permanent.filter(|new| {
-                let keeps_value = before.as_ref().is_some_and(|old| old.value == new.value);
-                let is_from_caller = match authorship {
-                    Authorship::None => false,
-                    Authorship::ChangedValues => !keeps_value,
-                    // Check that the key was really written, because a retry with an idempotency
-                    // key succeeds without writing.
-                    Authorship::AllValues => before
-                        .as_ref()
-                        .is_none_or(|old| old.modified != new.modified),
-                };
-                let keeps_proof = was_proven && keeps_value;
-                keeps_proof
-                    || is_from_caller
-                        && self.excludes_guests(api, key)
-                        && self.excludes_clients(api, key)
-            });
-            self.audit.proofs[api as usize].set(key, proven.map(|new| new.modified));
-        }
-        proven_before
+        let permanent = after.as_ref().filter(|new| !new.is_temporary);
+        let proven = permanent.filter(|new| {
+            let keeps_value = before.as_ref().is_some_and(|old| old.value == new.value);
+            let is_from_caller = match authorship {
+                Authorship::None => false,
+                Authorship::ChangedValues => !keeps_value,
+                // Check that the key was really written, because a retry with an idempotency
+                // key succeeds without writing.
+                Authorship::AllValues => before
+                    .as_ref()
+                    .is_none_or(|old| old.modified != new.modified),
+            };
+            let keeps_proof = was_proven && keeps_value;
+            keeps_proof
+                || is_from_caller
+                    && self.excludes_guests(api, key)
+                    && self.excludes_clients(api, key)
+        });
+        self.audit.proofs[api as usize].set(key, proven.map(|new| new.modified));
+        was_proven
     }
 
     /// Discards the authorship proofs of values that have since been overwritten or deleted.

@@ -14,7 +14,6 @@ use oxetcd_fleet::rollout::placement::{Placement, Reassignment};
 use oxetcd_fleet::site::Assignments;
 
 use super::log::PREFIXES_MAX;
-use super::proofs::WrittenKey;
 use super::record::AuditRecord;
 use crate::Store;
 use crate::encoding::hash;
@@ -125,21 +124,16 @@ impl Store {
         }
     }
 
-    /// Records that an ordinary write has touched the assignments among `written`.
-    pub(super) fn note_written_assignments(&mut self, api: Api, written: &[WrittenKey]) {
-        let mut has_assignments = false;
-        for WrittenKey { key, .. } in written {
-            if let Some(site) = self.parse_site(api, key) {
-                Arc::make_mut(&mut self.audit.head)
-                    .deliberate_sites
-                    .remove(site);
-                has_assignments = true;
-            }
-        }
+    /// Records that an ordinary write has touched `key`, if it holds a site's assignments. Returns whether it does.
+    pub(super) fn doubt_assignments(&mut self, api: Api, key: &[u8]) -> bool {
+        let Some(site) = self.parse_site(api, key) else {
+            return false;
+        };
 
-        if has_assignments {
-            self.refresh_sites();
-        }
+        Arc::make_mut(&mut self.audit.head)
+            .deliberate_sites
+            .remove(site);
+        true
     }
 
     /// Records that the assignments come from recovered data, and may lack later services.

@@ -86,7 +86,8 @@ impl Store {
 
         let is_expiry = matches!(command, Command::Expire);
         let names_omissions = !is_expiry && self.follows(Rule::UndoNamesOmissions);
-        let old_nodes = earlier.as_ref().unwrap_or(self.tree.nodes());
+        let nodes = self.tree.nodes().clone();
+        let old_nodes = earlier.as_ref().unwrap_or(&nodes);
         let had_expiring_directory = |path: &Path| {
             let mut ancestors = path.ancestors_and_self();
             ancestors.any(|ancestor| {
@@ -99,7 +100,7 @@ impl Store {
         let written = paths.iter().map(|&path| {
             let before = (earlier.as_ref()).map_or(old_node.as_ref(), |nodes| nodes.get(path));
             let [mut before, after] =
-                [before, self.tree.get(path)].map(|node| node.and_then(StoredKey::from_node));
+                [before, nodes.get(path)].map(|node| node.and_then(StoredKey::from_node));
 
             // An undo would bring a removed key back without the TTL of its directory.
             if let Some(old) = &mut before
@@ -114,7 +115,6 @@ impl Store {
                 after,
             }
         });
-        let written = written.collect();
 
         let action = if is_expiry {
             AuditRecord::EXPIRY
@@ -199,12 +199,12 @@ impl Store {
         let earlier = self.keyspace().revision();
         let reply = self.execute_v3(operation)?;
 
-        let keyspace = self.keyspace();
-        let changed = keyspace.list_changes_at(earlier + 1).iter();
-        let mut keys = Vec::from_iter(changed.map(|version| &version.key));
+        let keyspace = self.keyspace().clone();
+        let changed = keyspace.list_changes_from(earlier + 1);
+        let mut keys = Vec::from_iter(changed.map(|version| version.key()));
         self.select_keys(Api::V3, &mut keys, is_noted, |key| key);
 
-        let written = keys.into_iter().map(|key| {
+        let written = keys.iter().map(|&key| {
             let [before, after] = [earlier, earlier + 1]
                 .map(|revision| keyspace.find_at(key, revision).map(StoredKey::from_version));
             WrittenKey {
@@ -213,7 +213,6 @@ impl Store {
                 after,
             }
         });
-        let written = written.collect();
 
         let authorship = if matches!(operation, Operation::Kv(Op::Put(put)) if !put.ignore_value) {
             Authorship::AllValues
@@ -251,64 +250,89 @@ impl Store {
 
     /// Returns an audit record of the keys in `written` that changed. Also notes in the store which
     /// values came from an authenticated user.
+    ///
+    /// It makes several passes instead of a list, because one write can remove all keys of the store.
     fn settle_write(
         &mut self,
         api: Api,
         action: &str,
-        written: Vec<WrittenKey>,
+        written: impl Iterator<Item = WrittenKey> + Clone,
         authorship: Authorship,
         is_noted: bool,
     ) -> AuditRecord {
-        // Record authorship, because hosts run a hook that is defined in a key only if its author
-        // was authenticated.
-        let proven_before = self.prove_write(api, &written, authorship);
-        self.note_written_assignments(api, &written);
-
-        let mut diffs = Vec::new();
-        let mut expiring = Vec::new();
-        for WrittenKey { key, before, after } in written {
-            if after.is_none() && before.as_ref().is_some_and(|old| old.is_temporary) {
-                expiring.push(key);
-            } else {
-                diffs.extend(compare(key, before, after));
+        let names_expiring =
+            self.follows(Rule::UndoNamesOmissions) && action != AuditRecord::EXPIRY;
+        let mut proven_before = BTreeSet::new();
+        let mut omissions = Omissions::default();
+        let mut has_assignments = false;
+        for key in written.clone() {
+            // Record authorship, because hosts run a hook that is defined in a key only if its author
+            // was authenticated.
+            if self.prove_write(api, &key, authorship) {
+                proven_before.insert(key.key.clone());
+            }
+            has_assignments |= self.doubt_assignments(api, &key.key);
+            if names_expiring && key.is_expiring_removal() {
+                omissions.extend([key.key], OmissionCause::Expiring);
             }
         }
-
-        let mut omissions = self.sort_out(api, &mut diffs, is_noted);
-        if self.follows(Rule::UndoNamesOmissions) && action != AuditRecord::EXPIRY {
-            omissions.extend(expiring, OmissionCause::Expiring);
+        if has_assignments {
+            self.refresh_sites();
         }
+
+        let diffs = written
+            .filter(|key| !key.is_expiring_removal())
+            .filter_map(|WrittenKey { key, before, after }| compare(key, before, after));
+        let record = self.sort_out(api, action, diffs, is_noted, &mut omissions);
         AuditRecord {
             proven_before,
             omissions,
-            ..collect_record(api, action, &mut diffs.into_iter())
+            ..record
         }
     }
 
-    /// Removes and returns the diffs that the record of a write must not or cannot hold. Restricts
-    /// the values that nobody has asked to record. A note asks that for all keys of its write.
-    fn sort_out(&self, api: Api, diffs: &mut Vec<KeyDiff>, is_noted: bool) -> Omissions {
+    /// Builds the record of a write. Adds the diffs that it must not or cannot hold to `omissions`.
+    /// Restricts the values that nobody has asked to record. A note asks that for all keys of its write.
+    fn sort_out(
+        &self,
+        api: Api,
+        action: &str,
+        diffs: impl Iterator<Item = KeyDiff> + Clone,
+        is_noted: bool,
+        omissions: &mut Omissions,
+    ) -> AuditRecord {
         let recorded = self.audit.recorded(api);
-        let mut omissions = Omissions::default();
-        if !is_noted && !diffs.iter().any(|diff| recorded.contains(&diff.key)) {
-            diffs.clear();
+        let (mut count, mut bytes) = (0, 0);
+        let mut is_wanted = is_noted;
+        // A note overrides an opt-out only if it can mean no other key, unlike that of a recursive removal.
+        let mut overrides_opt_out = is_noted;
+        for diff in diffs.clone() {
+            count += 1;
+            bytes += weigh(&diff);
+            is_wanted = is_wanted || recorded.contains(&diff.key);
+            overrides_opt_out = overrides_opt_out && recorded.excludes(&diff.key);
+        }
+        if !is_wanted {
+            return collect_record(api, action, &mut std::iter::empty());
         }
 
         // The other keys must not displace the recorded ones, or make the change too large for an undo.
-        let is_too_large = diffs.len() > APPLY_KEYS_MAX
-            || diffs.iter().map(weigh).sum::<usize>() > VALUES_BYTES_MAX;
-        // A note overrides an opt-out only if it can mean no other key, unlike that of a recursive removal.
-        let overrides_opt_out = is_noted && diffs.iter().all(|diff| recorded.excludes(&diff.key));
-        let left_out = diffs.extract_if(.., |diff| {
-            !overrides_opt_out && recorded.excludes(&diff.key)
-                || is_too_large && !recorded.contains(&diff.key)
-        });
-        omissions.extend(left_out.map(|diff| diff.key), OmissionCause::ValueNotKept);
+        let is_too_large = count > APPLY_KEYS_MAX || bytes > VALUES_BYTES_MAX;
+        let mut kept = diffs.filter_map(|mut diff| {
+            let is_left_out = !overrides_opt_out && recorded.excludes(&diff.key)
+                || is_too_large && !recorded.contains(&diff.key);
+            if is_left_out {
+                omissions.extend([diff.key], OmissionCause::ValueNotKept);
+                return None;
+            }
 
-        for diff in diffs {
             diff.is_restricted = !is_noted && !recorded.tracked.contains(&diff.key);
-        }
-        omissions
+            Some(diff)
+        });
+        let record = collect_record(api, action, &mut kept);
+        // Visit the diffs beyond a full record too, to count the omissions among them.
+        kept.for_each(drop);
+        record
     }
 
     fn append_write(

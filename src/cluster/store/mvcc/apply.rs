@@ -178,7 +178,7 @@ impl Store {
     ///
     /// Always returns `None` at cluster version 11 or later, where the leader names the leases in
     /// [`Operation::Expire`].
-    fn automatic_expiry(&self, now: ClusterTime) -> Option<LeaseId> {
+    pub(crate) fn automatic_expiry(&self, now: ClusterTime) -> Option<LeaseId> {
         if self.follows(Rule::LeaderKeepsDeadlines) {
             return None;
         }

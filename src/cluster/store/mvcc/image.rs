@@ -18,6 +18,7 @@ use bytes::Bytes;
 
 use super::codec::{integer, one_of, permission, put_integer, put_range, range};
 use super::lease::{Lease, LeaseState, TTL_MAX, TTL_MIN};
+use super::version::{Change, Version};
 use super::{KeyValue, LeaseId, Revision, State};
 use crate::ClusterTime;
 use crate::encoding::binary::{
@@ -43,7 +44,7 @@ mod kind {
 pub(crate) enum Record<'a> {
     Head(&'a State),
     Lease(LeaseId, Lease),
-    Version(&'a KeyValue),
+    Version(Version<'a>),
     /// The final record. It holds the hash of the state, so that the decoder can detect missing records.
     End(u64),
 }
@@ -51,11 +52,7 @@ pub(crate) enum Record<'a> {
 impl State {
     /// Returns the snapshot records of the v3 state, in the order in which they are written.
     pub(crate) fn records(&self) -> impl Iterator<Item = Record<'_>> + Send {
-        let changes = self
-            .keyspace
-            .changes
-            .values()
-            .flat_map(|changes| changes.iter());
+        let changes = self.keyspace.list_changes_from(Revision::MIN);
         let versions = self.keyspace.base().chain(changes);
         std::iter::once(Record::Head(self))
             .chain(
@@ -63,7 +60,7 @@ impl State {
                     .all()
                     .map(|(id, lease)| Record::Lease(id, lease)),
             )
-            .chain(versions.map(|version| Record::Version(version)))
+            .chain(versions.map(Record::Version))
             .chain([Record::End(self.hash().unwrap_or(0))])
     }
 
@@ -177,7 +174,7 @@ impl Record<'_> {
                 put_number(out, lease.deadline.as_nanos());
                 out.push(lease.state as u8);
             }
-            Self::Version(version) => {
+            Self::Version(version) => version.expand(|version| {
                 out.push(kind::VERSION);
                 put_bytes(out, &version.key);
                 put_bytes(out, &version.value);
@@ -185,7 +182,7 @@ impl Record<'_> {
                 put_integer(out, version.mod_revision);
                 put_integer(out, version.version);
                 put_integer(out, version.lease);
-            }
+            }),
             Self::End(hash) => {
                 out.push(kind::END);
                 out.extend_from_slice(&hash.to_le_bytes());
@@ -200,8 +197,10 @@ pub(crate) struct Decoder {
     state: State,
     /// The type tag of the previous record, used to check that the records are in the right order.
     last: u8,
-    /// The changes decoded so far for the most recent revision.
-    changes: Vec<Arc<KeyValue>>,
+    /// The most recent retained revision, or 0 before the first.
+    revision: Revision,
+    /// The changes decoded so far for that revision.
+    changes: Vec<Change>,
     /// If set, the decoder only verifies the snapshot. It then counts the keys and leases here,
     /// instead of storing them.
     pub(crate) tally: Option<Tally>,
@@ -275,46 +274,46 @@ impl Decoder {
     fn version(&mut self, reader: &mut Reader<'_>) -> Result<(), Malformed> {
         let key = reader.bytes()?;
         let current = self.state.keyspace.versions.live.get(key);
-        let version = Arc::new(KeyValue {
+        let version = KeyValue {
             key: current.map_or_else(|| Bytes::copy_from_slice(key), |known| known.key.clone()),
             value: reader.value()?,
             create_revision: integer(reader)?,
             mod_revision: integer(reader)?,
             version: integer(reader)?,
             lease: integer(reader)?,
-        });
+        };
 
         let revision = version.mod_revision;
         let keyspace = &self.state.keyspace;
-        let last = self.changes.last().map_or(0, |last| last.mod_revision);
         let is_base = revision < keyspace.swept;
-        check((last..=keyspace.revision).contains(&revision))?;
+        check((self.revision..=keyspace.revision).contains(&revision))?;
         check((0..=REVISION_MAX).contains(&version.version))?;
         check(!is_base || current.is_none() && !version.is_tombstone())?;
 
+        if !is_base && revision > self.revision {
+            self.end_revision();
+            self.revision = revision;
+        }
+
+        let keyspace = &mut self.state.keyspace;
         if let Some(tally) = &mut self.tally {
             tally.add(&version, keyspace.swept)?;
-            self.state.keyspace.hash = keyspace.hash.wrapping_add(version.hash());
-            if !is_base {
-                self.changes = vec![version];
-            }
+            keyspace.hash = keyspace.hash.wrapping_add(version.hash());
             return Ok(());
         }
 
-        self.state.keyspace.insert(&version);
+        let change = Change::from(version);
+        keyspace.insert(change.at(revision));
         if !is_base {
-            if revision > last {
-                self.end_revision();
-            }
-            self.changes.push(version);
+            self.changes.push(change);
         }
         Ok(())
     }
 
     fn end_revision(&mut self) {
-        if let Some(revision) = self.changes.last().map(|last| last.mod_revision) {
-            let changes = self.changes.drain(..).collect();
-            self.state.keyspace.record(revision, changes);
+        if !self.changes.is_empty() {
+            let changes = std::mem::take(&mut self.changes);
+            self.state.keyspace.record(self.revision, changes.into());
         }
     }
 

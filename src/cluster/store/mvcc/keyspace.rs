@@ -7,21 +7,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use imbl::{OrdMap, Vector};
+use imbl::OrdMap;
 
 use oxetcd_base::access::ranges::KeyRange;
 
+use super::Error;
 use super::blocks::Blocks;
-use super::{Error, LeaseId};
+use super::past::Past;
+use super::version::{Changes, KeyValue, Revision, Version};
 use crate::ClusterTime;
-use crate::encoding::hash;
-
-/// The sequence number of a change to the v3 keyspace. It is a signed integer, as in etcd's API.
-pub type Revision = i64;
-
-/// The approximate memory overhead of one key version, in bytes. The quota counts it in addition to
-/// the key and the value.
-const VERSION_BYTES: usize = 256;
 
 /// The number of key changes that one call of [`Keyspace::sweep`] processes when it frees compacted
 /// versions. A call can exceed this number, because it never splits a revision.
@@ -39,54 +33,22 @@ const PAST_BYTES_MAX: usize = 64 << 20;
 /// such interval share a timestamp.
 const MARK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// One version of a key. A deletion is a tombstone: a version with only `key` and `mod_revision`.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct KeyValue {
-    pub key: Bytes,
-    pub value: Bytes,
-    pub create_revision: Revision,
-    pub mod_revision: Revision,
-    /// The number of puts since the key was created; 0 in a tombstone.
-    pub version: i64,
-    /// The lease that the key is attached to, or 0 for none.
-    pub lease: LeaseId,
-}
-
-impl KeyValue {
-    pub fn is_tombstone(&self) -> bool {
-        self.version == 0
-    }
-
-    /// Returns the size of this version in bytes, as counted against the storage quota.
-    pub(super) fn bytes(&self) -> usize {
-        self.key.len() + self.value.len() + VERSION_BYTES
-    }
-
-    pub(super) fn hash(&self) -> u64 {
-        hash::numbers([
-            hash::bytes(&self.key),
-            hash::bytes(&self.value),
-            self.create_revision.cast_unsigned(),
-            self.mod_revision.cast_unsigned(),
-            self.version.cast_unsigned(),
-            self.lease.cast_unsigned(),
-        ])
-    }
-}
-
 /// The versions of all keys. Current versions have their own map, so that a range read does not scan deleted keys.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Versions {
     pub(super) live: OrdMap<Bytes, Arc<KeyValue>>,
-    /// Superseded versions and tombstones, oldest first.
-    past: OrdMap<Bytes, Vector<Arc<KeyValue>>>,
+    past: OrdMap<Bytes, Past>,
 }
 
 /// The changes of several consecutive revisions, sorted so that a watch can search for its key
-/// range: first the puts by key, then the deletions by key.
-///
-/// Each change is paired with its original position, so that the watch can restore the order.
-pub(super) type SortedChanges = Vec<(usize, Arc<KeyValue>)>;
+/// range.
+#[derive(Clone, Debug, Default)]
+pub(super) struct SortedChanges {
+    pub(super) revisions: Vec<(Revision, Changes)>,
+    /// The position of each change, as that of its revision in `revisions` and its own within that
+    /// revision. First come the puts by key, and then the deletions by key.
+    pub(super) order: Vec<(u32, u32)>,
+}
 
 /// The v3 keys with their history. A clone is cheap, and does not see later changes.
 #[derive(Clone, Debug)]
@@ -104,7 +66,7 @@ pub struct Keyspace {
     pub(super) versions: Versions,
     /// The key changes of each revision, in the order in which they were made. Compaction removes
     /// old revisions from this map.
-    pub(super) changes: OrdMap<Revision, Arc<[Arc<KeyValue>]>>,
+    pub(super) changes: OrdMap<Revision, Changes>,
     pub(super) blocks: Blocks<SortedChanges>,
     /// A map from time to revision, which tells automatic compaction how old a revision is. Changes
     /// are grouped into periods of [`MARK_INTERVAL`], and each entry maps a period's end to the
@@ -206,21 +168,14 @@ impl Versions {
 /// Returns the version that was current at `revision`, given a key's live version and its past ones.
 fn choose_version<'a>(
     live: Option<&'a Arc<KeyValue>>,
-    past: impl FnOnce() -> Option<&'a Vector<Arc<KeyValue>>>,
+    past: impl FnOnce() -> Option<&'a Past>,
     revision: Revision,
 ) -> Option<&'a Arc<KeyValue>> {
     if live.is_some_and(|version| version.mod_revision <= revision) {
         return live;
     }
 
-    let past = past()?;
-    // Find the position just after the last version at or before `revision`. A plain binary
-    // search could stop too early, because a key can have several versions in one revision. The
-    // tie-breakers 0 and 1 make the search pass all of them.
-    let (Ok(after) | Err(after)) =
-        past.binary_search_by(|version| (version.mod_revision, 0).cmp(&(revision, 1)));
-    past.get(after.checked_sub(1)?)
-        .filter(|version| !version.is_tombstone())
+    past()?.find_at(revision)
 }
 
 fn within<'a, V>(
@@ -273,10 +228,12 @@ impl Keyspace {
     /// Returns the revision of the last put or deletion of `key` at or before revision `limit`.
     /// Returns `None` if there was none, or if compaction has freed it.
     pub(crate) fn find_last_change(&self, key: &[u8], limit: Revision) -> Option<Revision> {
-        let past = self.versions.past.get(key).into_iter().flatten();
-        past.chain(self.versions.live.get(key))
-            .map(|version| version.mod_revision)
-            .rfind(|revision| *revision <= limit)
+        let live = self.versions.live.get(key).map(Version::Put);
+        let past = self.versions.past.get_key_value(key).into_iter();
+        live.into_iter()
+            .chain(past.flat_map(|(key, past)| past.newest_first(key)))
+            .map(Version::revision)
+            .find(|revision| *revision <= limit)
     }
 
     /// Lists the keys with the prefix `start` that were put or deleted after the revision `after`. Skips keys with a lease.
@@ -287,12 +244,11 @@ impl Keyspace {
             .filter(|version| version.mod_revision > after && version.lease == 0);
 
         let deleted = within(&self.versions.past, &range).filter_map(|(key, versions)| {
-            let mut newest_first = versions.iter().rev();
+            let mut newest_first = versions.newest_first(key);
             let last = newest_first.next()?;
-            let was_leased = newest_first
-                .next()
-                .is_some_and(|version| version.lease != 0);
-            let is_deleted_since = last.is_tombstone() && last.mod_revision > after;
+            let was_leased =
+                matches!(newest_first.next(), Some(Version::Put(put)) if put.lease != 0);
+            let is_deleted_since = last.is_tombstone() && last.revision() > after;
             (is_deleted_since && !was_leased).then_some(key)
         });
 
@@ -309,17 +265,18 @@ impl Keyspace {
         range: &'a KeyRange,
         after: Revision,
     ) -> impl Iterator<Item = &'a Bytes> {
-        let live = within(&self.versions.live, range).map(|(_, version)| version);
+        let live = within(&self.versions.live, range).map(|(_, put)| Version::Put(put));
         let past = within(&self.versions.past, range)
-            .filter_map(|(_, versions)| versions.iter().next_back());
+            .filter_map(|(key, versions)| versions.newest_first(key).next());
         live.chain(past)
-            .filter(move |version| version.mod_revision > after)
-            .map(|version| &version.key)
+            .filter(move |version| version.revision() > after)
+            .map(Version::key)
     }
 
-    /// Returns the key versions that were written at `revision`.
-    pub(crate) fn list_changes_at(&self, revision: Revision) -> &[Arc<KeyValue>] {
-        self.changes.get(&revision).map_or(&[], Arc::as_ref)
+    /// Returns the retained key versions that were written at `first` or later, in their order.
+    pub(crate) fn list_changes_from(&self, first: Revision) -> impl Iterator<Item = Version<'_>> {
+        let revisions = self.changes.range(first..);
+        revisions.flat_map(|(revision, changes)| changes.versions(*revision))
     }
 
     /// Returns whether compaction has finished freeing the old versions before `revision`.
@@ -362,34 +319,45 @@ impl Keyspace {
     }
 
     /// Adds the newest version of a key, and returns the version that it replaces. Call [`Keyspace::commit`] afterwards.
-    pub(super) fn insert(&mut self, version: &Arc<KeyValue>) -> Option<Arc<KeyValue>> {
-        self.hash = self.hash.wrapping_add(version.hash());
-        let live = &mut self.versions.live;
-        let previous = if version.is_tombstone() {
-            live.remove(&*version.key)
-        } else {
-            self.live_bytes += version.bytes();
-            live.insert(version.key.clone(), version.clone())
-        };
-        self.live_bytes -= previous.as_deref().map_or(0, KeyValue::bytes);
+    pub(super) fn insert(&mut self, version: Version<'_>) -> Option<Arc<KeyValue>> {
+        let (hash, bytes) = version.expand(|version| (version.hash(), version.bytes()));
+        self.hash = self.hash.wrapping_add(hash);
 
-        let tombstone = version.is_tombstone().then_some(version);
-        for old in previous.iter().chain(tombstone) {
-            self.past_bytes += old.bytes();
-            match self.versions.past.get_mut(&*old.key) {
-                Some(past) => past.push_back(old.clone()),
-                None => {
-                    drop((self.versions.past).insert(old.key.clone(), Vector::unit(old.clone())))
-                }
+        let Versions { live, past } = &mut self.versions;
+        let key = version.key();
+        let (previous, tombstone) = match version {
+            Version::Put(put) => {
+                self.live_bytes += bytes;
+                (live.insert(key.clone(), put.clone()), None)
+            }
+            Version::Tombstone(..) => {
+                self.past_bytes += bytes;
+                (live.remove(key), Some(version))
+            }
+        };
+        let previous_bytes = previous.as_deref().map_or(0, KeyValue::bytes);
+        self.live_bytes -= previous_bytes;
+        self.past_bytes += previous_bytes;
+
+        if previous.is_some() || tombstone.is_some() {
+            let add_to = |past: &mut Past| {
+                let ended = previous.iter().map(Version::Put).chain(tombstone);
+                ended.for_each(|version| past.push(version));
+            };
+            if let Some(known) = past.get_mut(key) {
+                add_to(known);
+            } else {
+                let mut new = Past::EMPTY;
+                add_to(&mut new);
+                past.insert(key.clone(), new);
             }
         }
-
         previous
     }
 
     /// Commits `changes`, the key versions that were just inserted, as the next revision. Also
     /// records the revision's approximate time, so that automatic compaction can tell its age.
-    pub(super) fn commit(&mut self, changes: Arc<[Arc<KeyValue>]>, now: ClusterTime) {
+    pub(super) fn commit(&mut self, changes: Changes, now: ClusterTime) {
         self.revision += 1;
         self.record(self.revision, changes);
 
@@ -409,7 +377,7 @@ impl Keyspace {
 
     /// Appends the changes of `revision` to the history. `revision` must be higher than all
     /// recorded revisions.
-    pub(super) fn record(&mut self, revision: Revision, changes: Arc<[Arc<KeyValue>]>) {
+    pub(super) fn record(&mut self, revision: Revision, changes: Changes) {
         self.blocks.add(revision, changes.len());
         self.changes.insert(revision, changes);
     }
@@ -468,17 +436,10 @@ impl Keyspace {
     /// `self.swept`. The state after sweeping up to a given revision does not depend on the batch
     /// sizes.
     pub(super) fn sweep(&mut self) {
-        if self.swept >= self.compacted {
+        let Some(end) = self.find_sweep_end() else {
             return;
-        }
-
-        let mut count = 0;
-        let mut later = self.changes.range(self.swept + 1..=self.compacted);
-        let batch_end = later.find(|(_, changes)| {
-            count += changes.len();
-            count >= SWEEP_CHANGES
-        });
-        self.swept = batch_end.map_or(self.compacted, |(at, _)| *at);
+        };
+        self.swept = end;
         self.blocks.remove_before(self.swept);
 
         let reached = self.changes.range(..=self.swept);
@@ -486,8 +447,8 @@ impl Keyspace {
             .map(|(at, changes)| (*at, changes.clone()))
             .collect();
         for (revision, changes) in reached {
-            for change in changes.iter() {
-                self.prune(&change.key);
+            for change in changes.versions(revision) {
+                self.prune(change.key());
             }
             // Keep the changes at exactly `self.swept`, because a watch may still start at that
             // revision, and must get the deletions made in it.
@@ -497,9 +458,31 @@ impl Keyspace {
         }
     }
 
+    /// Returns the revision that the next sweep reaches, or `None` if there is nothing to free.
+    fn find_sweep_end(&self) -> Option<Revision> {
+        if self.swept >= self.compacted {
+            return None;
+        }
+
+        let mut count = 0;
+        let mut later = self.changes.range(self.swept + 1..=self.compacted);
+        let batch_end = later.find(|(_, changes)| {
+            count += changes.len();
+            count >= SWEEP_CHANGES
+        });
+        Some(batch_end.map_or(self.compacted, |(at, _)| *at))
+    }
+
+    /// Returns the number of key changes that the next sweep processes.
+    pub(crate) fn count_next_sweep(&self) -> usize {
+        let reached = self.find_sweep_end().map(|end| self.changes.range(..=end));
+        let reached = reached.into_iter().flatten();
+        reached.map(|(_, changes)| changes.len()).sum()
+    }
+
     /// Frees the compacted versions of `key`. Keeps the versions that a read or watch at revision
     /// `self.swept` or later still needs.
-    fn prune(&mut self, key: &[u8]) {
+    fn prune(&mut self, key: &Bytes) {
         let Versions {
             live,
             past: past_by_key,
@@ -508,17 +491,18 @@ impl Keyspace {
             return;
         };
 
-        while let Some(oldest) = past.front() {
-            let next = past.get(1).or_else(|| live.get(key));
+        while let Some(oldest) = past.get(key, 0) {
+            let next = past.get(key, 1).or_else(|| live.get(key).map(Version::Put));
             let is_hidden =
-                oldest.is_tombstone() || next.is_some_and(|next| next.mod_revision <= self.swept);
-            if oldest.mod_revision >= self.swept || !is_hidden {
+                oldest.is_tombstone() || next.is_some_and(|next| next.revision() <= self.swept);
+            if oldest.revision() >= self.swept || !is_hidden {
                 return;
             }
 
-            self.past_bytes -= oldest.bytes();
-            self.hash = self.hash.wrapping_sub(oldest.hash());
-            past.pop_front();
+            let (hash, bytes) = oldest.expand(|version| (version.hash(), version.bytes()));
+            self.past_bytes -= bytes;
+            self.hash = self.hash.wrapping_sub(hash);
+            past.remove_oldest();
         }
 
         past_by_key.remove(key);
@@ -536,10 +520,11 @@ impl Keyspace {
 
     /// Returns the key versions that predate the retained history (`changes`). There is at most one
     /// per key.
-    pub(super) fn base(&self) -> impl Iterator<Item = &Arc<KeyValue>> {
-        let past = self.versions.past.values().filter_map(Vector::front);
-        past.chain(self.versions.live.values())
-            .filter(|version| version.mod_revision < self.swept)
+    pub(super) fn base(&self) -> impl Iterator<Item = Version<'_>> {
+        let past = self.versions.past.iter();
+        past.filter_map(|(key, versions)| versions.get(key, 0))
+            .chain(self.versions.live.values().map(Version::Put))
+            .filter(|version| version.revision() < self.swept)
     }
 
     /// Returns a hash of the v3 keys as they were at `revision`. No compaction changes it. The cost is proportional to

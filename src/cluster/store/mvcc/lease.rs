@@ -111,7 +111,7 @@ impl Leases {
     }
 
     /// Returns the recorded deadlines from `start` up to and including `end`, in order.
-    pub(super) fn deadlines_between(
+    pub(crate) fn deadlines_between(
         &self,
         start: ClusterTime,
         end: ClusterTime,
@@ -128,6 +128,10 @@ impl Leases {
     pub fn keys(&self, id: LeaseId) -> impl Iterator<Item = &Bytes> {
         let from = self.keys.range((id, Bytes::new())..);
         from.map_while(move |(lease, key)| (*lease == id).then_some(key))
+    }
+
+    pub(crate) fn count_keys(&self) -> usize {
+        self.keys.len()
     }
 
     pub(super) fn bytes(&self) -> usize {

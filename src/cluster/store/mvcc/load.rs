@@ -1,9 +1,8 @@
 //! Importing a v3 keyspace from etcd's data.
 
-use std::sync::Arc;
-
 use oxetcd_base::access::Rules;
 
+use super::version::Change;
 use super::{Error, KeyValue, LeaseId, Operation, Revision};
 use crate::Store;
 use crate::codec::access_codec::hash_rules;
@@ -36,15 +35,17 @@ impl Store {
         keyspace.compacted = compacted;
         keyspace.swept = compacted.max(0);
 
-        let mut changes = Vec::new();
-        for version in versions.into_iter().map(Arc::new) {
-            keyspace.insert(&version);
-            if version.mod_revision >= compacted {
-                changes.push(version);
+        let mut versions = versions.into_iter().peekable();
+        while let Some(written) = versions.peek().map(|first| first.mod_revision) {
+            let mut changes = Vec::new();
+            while let Some(version) = versions.next_if(|next| next.mod_revision == written) {
+                let change = Change::from(version);
+                keyspace.insert(change.at(written));
+                changes.push(change);
             }
-        }
-        for batch in changes.chunk_by(|left, right| left.mod_revision == right.mod_revision) {
-            keyspace.record(batch[0].mod_revision, batch.into());
+            if written >= compacted {
+                keyspace.record(written, changes.into());
+            }
         }
 
         for (key, version) in &keyspace.versions.live {

@@ -5,7 +5,8 @@
 //! - `request`: the conversion of the API's messages to commands.
 //! - `validate`: the checks that need no state.
 //! - `authorize`: permission checks.
-//! - `keyspace`: the versions of keys, and compaction.
+//! - `version`, `past`: how the versions of a key are stored.
+//! - `keyspace`: the versions of all keys, and compaction.
 //! - `range`: range reads.
 //! - `lease`: leases and their deadlines.
 //! - `keeper`: the leader's decisions on renewals without the log, and on expiries.
@@ -29,6 +30,7 @@ mod keeper;
 mod keyspace;
 mod lease;
 mod load;
+mod past;
 mod range;
 mod renewals;
 mod request;
@@ -36,6 +38,7 @@ mod request;
 mod tests;
 mod txn;
 mod validate;
+mod version;
 mod watch;
 mod watch_index;
 
@@ -54,11 +57,12 @@ pub use command::{
 pub use cursor::{Chunk, Progress, RangeCursor};
 pub use error::Error;
 pub use keeper::{Countdown, LeaseKeeper};
-pub use keyspace::{KeyValue, Keyspace, Revision};
+pub use keyspace::Keyspace;
 pub(crate) use lease::Leases;
 pub use lease::{Lease, LeaseId};
 pub use range::{Range, RangeResult, RangeView, SortOrder, SortTarget};
 pub use validate::total_ops_max;
+pub use version::{KeyValue, Revision};
 pub use watch::{Notice, WatchError, WatchEvent, WatchSpec, WatchStream};
 pub use watch_index::{WatchId, WatchIndex};
 

@@ -198,6 +198,70 @@ fn watch(stream: &mut WatchStream, store: &Store, range: KeyRange, start: Revisi
 }
 
 #[test]
+fn a_deletion_stores_no_further_version_and_still_counts_as_one() {
+    let mut run = Run::new();
+    for key in ["a", "b", "c"] {
+        run.ok(put(key, "value", 0));
+    }
+    let before = run.read(0).expect("readable");
+    run.ok(Operation::Kv(delete("a", "z")));
+
+    // Each put is held by this test, by its revision and by its key's past, and is not copied.
+    assert!(before.iter().all(|put| Arc::strong_count(put) == 3));
+    assert!(size_of::<past::Past>() <= 24 && size_of::<version::Change>() <= 32);
+    assert_eq!(run.read(4), Ok(before.clone()));
+    assert_eq!(run.read(5), Ok(Vec::new()));
+    assert_eq!(run.store.keyspace().bytes(), 3 * (1 + 5 + 256 + 1 + 256));
+
+    // The tombstones outlive a compaction at their revision, but the values do not.
+    run.ok(Operation::Compact(5));
+    run.pass(0);
+    assert!(before.iter().all(|put| Arc::strong_count(put) == 1));
+    assert_eq!(run.store.keyspace().bytes(), 3 * (1 + 256));
+}
+
+#[test]
+fn an_entry_is_long_if_it_visits_more_keys_than_the_limit() {
+    let mut run = Run::new();
+    run.ok(Operation::Grant { id: 7, ttl: 10 });
+    for key in ["a", "b", "c"] {
+        run.ok(put(key, "", 7));
+        run.v2(crate::Command::Set {
+            path: crate::Path::parse(&format!("/dir/{key}")).expect("a key"),
+            content: crate::Content::Value(Bytes::new()),
+            ttl: None,
+        });
+    }
+    let count = |run: &Run, command: Bytes| {
+        let entry = decode_entry(&crate::codec::entry(run.now, None, &command));
+        let entry = entry.expect("it is decoded as it was encoded");
+        (0..).find(|limit| !run.store.is_long_entry(&entry, *limit))
+    };
+    let count_v3 = |run: &Run, operation| count(run, encode(&Principal::Root, &operation));
+
+    let remove = crate::Command::Delete {
+        path: crate::Path::parse("/dir").expect("a key"),
+        directory: true,
+        recursive: true,
+    };
+    assert_eq!(count(&run, crate::codec::encode_command(&remove)), Some(3));
+    let nested = txn(vec![txn(vec![delete("a", "c")]), delete("c", "z")]);
+    for (operation, keys) in [
+        (put("a", "", 0), 0),
+        (Operation::Kv(delete("b", "z")), 2),
+        (Operation::Kv(nested), 3),
+        (Operation::Revoke(7), 3),
+        (Operation::Maintain, 0),
+    ] {
+        assert_eq!(count_v3(&run, operation), Some(keys));
+    }
+
+    run.ok(Operation::Kv(delete("a", "z")));
+    run.ok(Operation::Compact(5));
+    assert_eq!(count_v3(&run, Operation::Maintain), Some(6));
+}
+
+#[test]
 fn an_older_cluster_refuses_v3_and_keeps_its_image_and_hash() {
     let mut run = Run::new();
     run.store = Store::new(LIMITS);

@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use oxetcd_base::access::ranges::KeyRange;
 
+use super::version::Change;
 use super::{
     Compare, Error, KeyValue, LeaseId, Op, OpResult, Operand, Put, Range, RangeView, Relation,
     Revision, State,
@@ -151,12 +152,26 @@ impl State {
         }
         result
     }
+
+    /// Adds a change of the next revision, and returns the version that it replaces.
+    fn insert(&mut self, change: &Change) -> Option<Arc<KeyValue>> {
+        let version = change.at(self.keyspace.revision + 1);
+        let previous = self.keyspace.insert(version);
+
+        let previous_lease = previous.as_ref().map_or(0, |previous| previous.lease);
+        let lease = match change {
+            Change::Put(put) => put.lease,
+            Change::Delete(_) => 0,
+        };
+        self.leases.move_key(version.key(), previous_lease, lease);
+        previous
+    }
 }
 
 /// A writer that applies key changes to the v3 state, and collects them into one new revision.
 pub(super) struct Writer<'a> {
     state: &'a mut State,
-    changes: Vec<Arc<KeyValue>>,
+    changes: Vec<Change>,
 }
 
 impl Writer<'_> {
@@ -169,16 +184,24 @@ impl Writer<'_> {
                 revision: self.revision(),
             },
             Plan::Delete(range, prev_kv) => {
-                let found = self.state.keyspace.versions.current(range);
-                let found: Vec<_> = found.cloned().collect();
-                for version in &found {
-                    self.delete(version.key.clone());
+                let found = || self.state.keyspace.versions.current(range);
+                let previous = if prev_kv {
+                    found().cloned().collect()
+                } else {
+                    Vec::new()
+                };
+
+                // List the keys only in the revision's changes, because they may be all keys of the store.
+                let first = self.changes.len();
+                (self.changes).extend(found().map(|version| Change::Delete(version.key.clone())));
+                for change in &self.changes[first..] {
+                    self.state.insert(change);
                 }
 
                 OpResult::Delete {
                     revision: self.revision(),
-                    deleted: found.len(),
-                    previous: if prev_kv { found } else { Vec::new() },
+                    deleted: self.changes.len() - first,
+                    previous,
                 }
             }
             Plan::Txn(succeeded, ref plans) => OpResult::Txn {
@@ -226,26 +249,17 @@ impl Writer<'_> {
         );
         version.lease = kept(put.ignore_lease).map_or(put.lease, |kept| kept.lease);
 
-        self.insert(version)
+        self.add(Change::Put(Arc::new(version)))
     }
 
     /// Deletes a key by adding a tombstone version. The key must exist.
     pub(super) fn delete(&mut self, key: Bytes) {
-        self.insert(KeyValue {
-            key,
-            mod_revision: self.state.keyspace.revision + 1,
-            ..KeyValue::default()
-        });
+        self.add(Change::Delete(key));
     }
 
-    fn insert(&mut self, version: KeyValue) -> Option<Arc<KeyValue>> {
-        let version = Arc::new(version);
-        let previous = self.state.keyspace.insert(&version);
-        let previous_lease = previous.as_ref().map_or(0, |previous| previous.lease);
-        self.state
-            .leases
-            .move_key(&version.key, previous_lease, version.lease);
-        self.changes.push(version);
+    fn add(&mut self, change: Change) -> Option<Arc<KeyValue>> {
+        let previous = self.state.insert(&change);
+        self.changes.push(change);
         previous
     }
 }

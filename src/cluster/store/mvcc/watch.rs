@@ -9,6 +9,7 @@ use oxetcd_base::access::ranges::KeyRange;
 
 use super::blocks::Block;
 use super::keyspace::SortedChanges;
+use super::version::Version;
 use super::watch_index::{StreamId, WatchId};
 use super::{KeyValue, Keyspace, Revision, WatchIndex};
 
@@ -304,7 +305,10 @@ impl Watch {
 
             let Some(block) = next_block.filter(|block| block.first == revision) else {
                 step.examined += changes.len();
-                for change in changes.iter().filter(|change| self.matches(change)) {
+                for change in changes
+                    .versions(revision)
+                    .filter(|change| self.matches(*change))
+                {
                     self.add_event(keyspace, change, &mut step);
                 }
                 continue;
@@ -312,12 +316,12 @@ impl Watch {
 
             let found = block.search(keyspace, &self.spec);
             step.examined += SEARCH_CHANGES + found.len();
-            for changes in found.chunk_by(|left, right| left.mod_revision == right.mod_revision) {
+            for changes in found.chunk_by(|left, right| left.revision() == right.revision()) {
                 if step.bytes >= RESPONSE_BYTES {
-                    return (step, changes[0].mod_revision);
+                    return (step, changes[0].revision());
                 }
                 for change in changes {
-                    self.add_event(keyspace, change, &mut step);
+                    self.add_event(keyspace, *change, &mut step);
                 }
             }
             (revisions, next_block) = seek(block.last + 1);
@@ -325,7 +329,9 @@ impl Watch {
         (step, keyspace.revision + 1)
     }
 
-    fn add_event(&self, keyspace: &Keyspace, kv: &Arc<KeyValue>, step: &mut Step) {
+    fn add_event(&self, keyspace: &Keyspace, change: Version<'_>, step: &mut Step) {
+        let kv = change.to_shared();
+
         // Omit the key's previous version if it was compacted before this watch was created. That
         // version may still be in memory, because compacted versions are freed gradually, but the
         // event must not depend on that timing.
@@ -334,51 +340,71 @@ impl Watch {
         let previous = previous.flatten().cloned();
 
         step.bytes += kv.bytes() + previous.as_deref().map_or(0, KeyValue::bytes);
-        let kv = kv.clone();
         step.events.push(WatchEvent { kv, previous });
     }
 
-    fn matches(&self, change: &KeyValue) -> bool {
+    fn matches(&self, change: Version<'_>) -> bool {
         let is_filtered = if change.is_tombstone() {
             self.spec.no_delete
         } else {
             self.spec.no_put
         };
-        !is_filtered && self.spec.range.contains(&change.key)
+        !is_filtered && self.spec.range.contains(change.key())
     }
 }
 
 impl Block<SortedChanges> {
     /// Returns the block's changes that match `spec`, in their original order. The block must belong to `keyspace`.
-    fn search(&self, keyspace: &Keyspace, spec: &WatchSpec) -> Vec<&Arc<KeyValue>> {
-        let sorted = self.sorted.get_or_init(|| {
-            let revisions = keyspace.changes.range(self.first..=self.last);
-            let changes = revisions.flat_map(|(_, changes)| changes.iter().cloned());
-            let mut sorted: Vec<_> = changes.enumerate().collect();
-            sorted.sort_by(|(_, left), (_, right)| sort_key(left).cmp(&sort_key(right)));
-            sorted.shrink_to_fit();
-            sorted
-        });
+    fn search(&self, keyspace: &Keyspace, spec: &WatchSpec) -> Vec<Version<'_>> {
+        let sorted =
+            (self.sorted).get_or_init(|| SortedChanges::new(keyspace, self.first, self.last));
 
-        let mut found = Vec::new();
+        let mut found: Vec<(u32, u32)> = Vec::new();
         for (is_deletion, is_filtered) in [(false, spec.no_put), (true, spec.no_delete)] {
             if is_filtered {
                 continue;
             }
             let first = (is_deletion, &*spec.range.key);
-            let start = sorted.partition_point(|(_, change)| sort_key(change) < first);
-            found.extend(sorted[start..].iter().take_while(|(_, change)| {
-                change.is_tombstone() == is_deletion && spec.range.contains(&change.key)
+            let start =
+                (sorted.order).partition_point(|place| sort_key(sorted.get(*place)) < first);
+            found.extend(sorted.order[start..].iter().take_while(|place| {
+                let change = sorted.get(**place);
+                change.is_tombstone() == is_deletion && spec.range.contains(change.key())
             }));
         }
 
-        found.sort_by_key(|(position, _)| *position);
-        found.into_iter().map(|(_, change)| change).collect()
+        found.sort_unstable();
+        found.into_iter().map(|place| sorted.get(place)).collect()
     }
 }
 
-fn sort_key(change: &KeyValue) -> (bool, &[u8]) {
-    (change.is_tombstone(), &change.key)
+impl SortedChanges {
+    /// Sorts the changes of the revisions `first..=last`.
+    fn new(keyspace: &Keyspace, first: Revision, last: Revision) -> Self {
+        let revisions = keyspace.changes.range(first..=last);
+        let mut sorted = Self {
+            revisions: Vec::from_iter(revisions.map(|(at, changes)| (*at, changes.clone()))),
+            order: Vec::new(),
+        };
+
+        let mut order = Vec::new();
+        for (revision, (_, changes)) in (0..).zip(&sorted.revisions) {
+            order.extend((0..).take(changes.len()).map(|change| (revision, change)));
+        }
+        order.sort_unstable_by_key(|place| sort_key(sorted.get(*place)));
+        order.shrink_to_fit();
+        sorted.order = order;
+        sorted
+    }
+
+    fn get(&self, (revision, change): (u32, u32)) -> Version<'_> {
+        let (revision, changes) = &self.revisions[revision as usize];
+        changes.get(*revision, change as usize)
+    }
+}
+
+fn sort_key(change: Version<'_>) -> (bool, &[u8]) {
+    (change.is_tombstone(), change.key())
 }
 
 impl Drop for WatchStream {
@@ -395,6 +421,7 @@ pub(super) mod tests {
     use bytes::Bytes;
     use proptest::prelude::*;
 
+    use super::super::version::Change;
     use super::*;
     use crate::ClusterTime;
 
@@ -414,8 +441,8 @@ pub(super) mod tests {
             version: (!is_deletion).into(),
             ..KeyValue::default()
         });
-        let changes = changes.map(Arc::new).collect();
-        keyspace.commit(changes, ClusterTime::ZERO);
+        let changes = Vec::from_iter(changes.map(Change::from));
+        keyspace.commit(changes.into(), ClusterTime::ZERO);
     }
 
     fn watch(range: KeyRange, no_put: bool, no_delete: bool) -> Watch {
@@ -496,8 +523,8 @@ pub(super) mod tests {
                 let end = if from < to { key(to.into()) } else { vec![0; usize::from(to % 2)].into() };
                 let watch = watch(KeyRange { key: key(from.into()), end }, no_put, no_delete);
                 let (first, last) = (*first.get(&revisions[..3]), *last.get(&revisions[2..]));
-                let all = keyspace.changes.range(first..=last).flat_map(|(_, all)| all.iter());
-                let expected: Vec<_> = all.filter(|change| watch.matches(change)).cloned().collect();
+                let all = keyspace.list_changes_from(first).take_while(|change| change.revision() <= last);
+                let expected: Vec<_> = all.filter(|change| watch.matches(*change)).map(Version::to_shared).collect();
                 prop_assert!(catch_up(&watch, &keyspace, first, last).0 == expected);
             }
         }

@@ -142,6 +142,11 @@ impl WatchIndex {
         expired.map(|(keyspace, _)| keyspace).collect()
     }
 
+    /// Frees the old keyspace snapshots that were kept for lagging watches, without waiting for them to expire.
+    pub fn release_retained(&self) {
+        self.lock().retained.clear();
+    }
+
     /// Returns the number of open watch streams, and the number of watches across all of them.
     pub fn counts(&self) -> (usize, usize) {
         let index = self.lock();
@@ -189,20 +194,20 @@ impl Index {
             return 0;
         }
 
-        let revisions = keyspace.changes.range(first..);
-        let mut changes = revisions.flat_map(|(_, changes)| changes.iter());
+        let versions = keyspace.list_changes_from(first);
+        let mut changes = versions.map(|version| (version.key(), version.revision()));
         let mut tested = 0;
         let mut allowed = TESTS_MAX * self.watches;
         while tested <= allowed
-            && let Some(change) = changes.next()
+            && let Some((key, revision)) = changes.next()
         {
             allowed += TESTS_MAX;
-            for (&length, _) in self.lengths.range(..=change.key.len()) {
-                let candidates = self.by_prefix.get_mut(&change.key[..length]);
+            for (&length, _) in self.lengths.range(..=key.len()) {
+                let candidates = self.by_prefix.get_mut(&key[..length]);
                 for (range, group) in candidates.into_iter().flatten() {
                     tested += 1;
-                    if range.contains(&change.key) {
-                        mark(group, change.mod_revision);
+                    if range.contains(key) {
+                        mark(group, revision);
                     }
                 }
             }
@@ -210,13 +215,13 @@ impl Index {
 
         // The loop above stops early if overlapping watch ranges cause too many comparisons. Sort
         // any remaining changes by key, so that each range needs only one binary search.
-        let mut rest: Vec<_> = changes.collect();
-        if let Some(revision) = rest.first().map(|change| change.mod_revision) {
-            rest.sort_by(|left, right| left.key.cmp(&right.key));
+        if let Some((key, revision)) = changes.next() {
+            let mut rest = Vec::from_iter(changes.map(|(key, _)| key).chain([key]));
+            rest.sort();
             for (range, group) in self.by_prefix.values_mut().flatten() {
                 tested += 1;
-                let nearest = rest.get(rest.partition_point(|change| change.key < range.key));
-                if nearest.is_some_and(|change| range.contains(&change.key)) {
+                let nearest = rest.get(rest.partition_point(|key| **key < range.key));
+                if nearest.is_some_and(|key| range.contains(key)) {
                     // Wake this range's watches, and have them read from the oldest revision in
                     // `rest`. Starting too early is harmless, because a watch skips changes outside
                     // its range.

@@ -193,6 +193,16 @@ impl Tree {
         self.deadlines.get_min()
     }
 
+    pub(super) fn count_deadlines(&self) -> usize {
+        self.deadlines.len()
+    }
+
+    /// Lists the nodes that have expired at `now`, earliest first.
+    pub(super) fn list_due(&self, now: ClusterTime) -> impl Iterator<Item = &Path> {
+        let deadlines = self.deadlines.iter();
+        deadlines.map_while(move |(deadline, path)| (*deadline <= now).then_some(path))
+    }
+
     /// Returns the earliest time after `time` at which a node expires.
     pub(super) fn next_deadline_after(&self, time: ClusterTime) -> Option<ClusterTime> {
         // `deadlines` is sorted by time, and then by path. Start the search at the root path, which

@@ -33,7 +33,7 @@ pub use change::ClusterChange;
 pub use driver::start::{Running, Start};
 pub use driver::submissions::run_batcher;
 pub use driver::wakes::Wakes;
-pub use driver::wal_thread::{commit, gather};
+pub use driver::wal_thread::{commit, gather, make_space};
 pub use driver::{End, wall_clock};
 pub use error::{DriverError, StartError};
 pub use handle::{Handle, StopDelay, watch_key_changes, watch_leadership};

@@ -3,7 +3,7 @@
 //! - The Raft driver keeps running during a sync. The writes that it queues meanwhile are merged
 //!   into one record (group commit).
 //! - On a full disk, a write waits for space. This is rare, because entries that do not fit are
-//!   refused earlier.
+//!   refused earlier. A snapshot that is queued behind such a write overtakes it, to free the space.
 //! - Any other failed write or sync ends the process. A retry is unsafe, because the page cache may
 //!   have dropped the dirty pages.
 //! - When the log is idle or the member stops, the thread writes a *witness* record, which proves
@@ -126,7 +126,7 @@ fn run<D: Disk>(
             Err(TryRecvError::Disconnected) => return Ok(()),
         };
 
-        let (number, batch) = gather(first, || queue.try_recv().ok());
+        let (mut number, mut batch) = gather(first, || queue.try_recv().ok());
         let started = Instant::now();
         if !batch.entries.is_empty() || wal.has_witness() {
             witness_at = started + WITNESS_DELAY;
@@ -144,7 +144,7 @@ fn run<D: Disk>(
             reported = Some(0);
             write_witness(wal)?;
             thread::sleep(SPACE_INTERVAL);
-            wal.look_for_space();
+            number = make_space(wal, number, &mut batch, || queue.try_recv().ok());
         }
 
         presence.check()?;
@@ -228,6 +228,23 @@ pub fn gather(first: WalWrite, mut next: impl FnMut() -> Option<WalWrite>) -> (u
         batch.absorb(next.batch);
     }
     (number, batch)
+}
+
+/// Prepares the retry of the write `number`, for whose `batch` the disk was full. The writes that are queued behind it
+/// may be merged into it, because one of them may bring the snapshot that frees space. Returns the batch's new number.
+pub fn make_space<D: Disk>(
+    wal: &mut Wal<D>,
+    mut number: u64,
+    batch: &mut Batch,
+    next: impl FnMut() -> Option<WalWrite>,
+) -> u64 {
+    wal.look_for_space();
+    let later = std::iter::from_fn(next).map(|write| {
+        number = write.number;
+        write.batch
+    });
+    wal.reorder(batch, later);
+    number
 }
 
 /// Writes and syncs a batch. If the batch truncates the log to a new snapshot, also removes the

@@ -35,6 +35,9 @@ pub const SEGMENT_BYTES: u64 = 16 << 20;
 /// The part of a segment that is kept for votes when the disk is full: one in so many.
 const VOTES_SHARE: u64 = 16;
 
+/// The part of a segment that no entry uses, so that the log can record a snapshot without a new segment: one in so many.
+const SNAPSHOTS_SHARE: u64 = 4096;
+
 /// The options of the log.
 #[derive(Clone, Copy, Debug)]
 pub struct LogOptions {
@@ -73,13 +76,20 @@ pub struct Wal<D: Disk> {
     failed: Option<String>,
     /// A batch of which only some parts are written, because the disk was full.
     unfinished: Option<Unfinished>,
+    /// Whether the last record was not begun, because the next segment could not be created.
+    lacks_segment: bool,
     buffer: Vec<u8>,
 }
 
 /// The progress of a partly written batch.
+#[derive(Clone)]
 struct Unfinished {
     /// The number of parts that are written.
     written: usize,
+    /// The number of entries in those parts.
+    entries: usize,
+    /// A snapshot of the batch that is written first, as a part of its own.
+    snapshot: Option<Batch>,
     /// The hard state before the batch.
     hard_state: HardState,
     /// The last entry before it.
@@ -158,6 +168,7 @@ impl<D: Disk> Wal<D> {
             preallocated,
             failed: None,
             unfinished: None,
+            lacks_segment: false,
             buffer: Vec::new(),
         };
         wal.watch_active()?;
@@ -173,7 +184,8 @@ impl<D: Disk> Wal<D> {
     ///
     /// # Errors
     ///
-    /// - [`StorageError::Full`]: there is no space for it. The next call must be with the same batch again.
+    /// - [`StorageError::Full`]: there is no space for it. The next call must be with the same batch again, or
+    ///   with what [`Wal::reorder`] has made of it.
     /// - [`StorageError::Io`]: the disk failed.
     /// - [`StorageError::Impossible`]: the batch cannot follow the state of the log, or an entry is too large.
     /// - [`StorageError::Failed`]: an earlier write or sync failed.
@@ -181,6 +193,52 @@ impl<D: Disk> Wal<D> {
         self.check()?;
         let result = self.write_parts(batch, sync);
         self.remember(result)
+    }
+
+    /// Prepares the retry of a `batch` that waits for a new segment on a full disk. Merges the `later` batches into it,
+    /// and lets the retry record their snapshot first, which frees the segments that the snapshot covers.
+    ///
+    /// If the batch waits for other space, its record may be on the disk already. Then this takes nothing from `later`.
+    pub(crate) fn reorder(&mut self, batch: &mut Batch, later: impl Iterator<Item = Batch>) {
+        let Some(unfinished) = self.unfinished.as_ref().filter(|_| self.lacks_segment) else {
+            return;
+        };
+
+        if unfinished.written > 0 {
+            batch.reset = None;
+            batch.entries.drain(..unfinished.entries);
+        }
+        later.for_each(|later| batch.absorb(later));
+        self.unfinished = Some(Unfinished {
+            snapshot: self.find_snapshot(batch),
+            ..self.begin_batch()
+        });
+    }
+
+    /// Returns a batch with only the new snapshot of `batch`, if that can be recorded before the entries.
+    fn find_snapshot(&self, batch: &Batch) -> Option<Batch> {
+        let current = self.state.hard_state;
+        if let Some(meta) = &batch.reset {
+            let (hard_state, commit) = (batch.hard_state.unwrap_or(current), meta.index);
+            return Some(Batch {
+                hard_state: Some(HardState {
+                    commit,
+                    ..hard_state
+                }),
+                reset: Some(meta.clone()),
+                ..Batch::default()
+            });
+        }
+
+        let meta = batch.compact.as_ref()?;
+        let first_new = batch.entries.first().map_or(u64::MAX, |entry| entry.index);
+        let is_written = meta.index <= self.state.last_index && meta.index < first_new;
+        let commit = current.commit.max(meta.index);
+        (is_written && meta.index > self.state.base()).then(|| Batch {
+            hard_state: Some(HardState { commit, ..current }),
+            compact: Some(meta.clone()),
+            ..Batch::default()
+        })
     }
 
     /// Makes damage to the last records detectable, unless it is already: writes a [witness], or begins the next segment,
@@ -302,15 +360,26 @@ impl<D: Disk> Wal<D> {
         result
     }
 
-    fn write_parts(&mut self, batch: &Batch, sync: bool) -> Result<(), StorageError> {
-        let bytes = usize::try_from(self.options.segment_bytes / 2).unwrap_or(usize::MAX);
-        let start = self.unfinished.take().unwrap_or(Unfinished {
+    fn begin_batch(&self) -> Unfinished {
+        Unfinished {
             written: 0,
+            entries: 0,
+            snapshot: None,
             hard_state: self.state.hard_state,
             last_index: self.state.last_index,
-        });
-        let parts = batch.parts(bytes, start.hard_state, start.last_index);
-        for (written, part) in parts.into_iter().enumerate().skip(start.written) {
+        }
+    }
+
+    fn write_parts(&mut self, batch: &Batch, sync: bool) -> Result<(), StorageError> {
+        let bytes = usize::try_from(self.options.segment_bytes / 2).unwrap_or(usize::MAX);
+        let start = self.unfinished.take().unwrap_or_else(|| self.begin_batch());
+        let parts = (start.snapshot.iter().map(Part::of)).chain(batch.parts(
+            bytes,
+            start.hard_state,
+            start.last_index,
+        ));
+        let mut entries = start.entries;
+        for (written, part) in parts.enumerate().skip(start.written) {
             let next = self
                 .state
                 .after(&part)
@@ -319,7 +388,11 @@ impl<D: Disk> Wal<D> {
                 })?;
             if self.must_write(&part, sync) {
                 if let Err(error) = self.append(&part) {
-                    self.unfinished = Some(Unfinished { written, ..start });
+                    self.unfinished = Some(Unfinished {
+                        written,
+                        entries,
+                        ..start.clone()
+                    });
                     return Err(error);
                 }
                 self.is_commit_ahead = false;
@@ -328,6 +401,7 @@ impl<D: Disk> Wal<D> {
                 self.is_commit_ahead |= next != self.state;
             }
             self.state = next;
+            entries += part.entries.len();
         }
         Ok(())
     }
@@ -367,8 +441,16 @@ impl<D: Disk> Wal<D> {
         };
         part.encode(&mut self.buffer).ok_or_else(too_large)?;
         let payload = self.buffer.len() - HEADER_BYTES;
-        if self.active.offset + record::size(payload) as u64 > self.active.length {
+        let kept = if part.entries.is_empty() {
+            0
+        } else {
+            self.options.segment_bytes / SNAPSHOTS_SHARE
+        };
+        self.lacks_segment =
+            self.active.offset + record::size(payload) as u64 + kept > self.active.length;
+        if self.lacks_segment {
             self.roll_over(payload)?;
+            self.lacks_segment = false;
         }
         let active = &mut self.active;
         record::finish(&mut self.buffer, active.binding, self.sequence).ok_or_else(too_large)?;

@@ -4,7 +4,9 @@ use oxetcd_testing::effort::quick_or_full;
 
 use super::model::{Model, any_batch};
 use crate::wal::simulated::{Fault, Operation, Random, SimDisk};
-use crate::wal::{Batch, Entry, EntryKind, HardState, LogOptions, StorageError, Wal};
+use crate::wal::{
+    Batch, Entry, EntryKind, HardState, LogOptions, SnapshotMeta, StorageError, Wal, write_snapshot,
+};
 
 const SECTOR: usize = 512;
 const BLOCK: usize = 4096;
@@ -258,4 +260,44 @@ fn the_next_segment_survives_a_restart_on_a_full_disk() {
 
     let (_, recovered) = Wal::open(disk.crash(), options(3)).expect("an intact log");
     assert_eq!(recovered.entries, log.model.entries);
+}
+
+#[test]
+fn a_snapshot_overtakes_the_entries_that_wait_for_a_segment_and_frees_one() {
+    for is_from_leader in [false, true] {
+        // Fill two segments with three entries each, and leave no room for a third segment.
+        let mut log = Log::new(1);
+        for _ in 0..6 {
+            let batch = log.entry(BLOCK);
+            log.wal.write(&batch, true).expect("a good disk");
+            log.model = log.model.after(&batch, 1);
+        }
+        let meta = SnapshotMeta {
+            index: if is_from_leader { 9 } else { 5 },
+            term: 1,
+            ..SnapshotMeta::default()
+        };
+        write_snapshot(&log.disk, &meta, std::iter::empty()).expect("a good disk");
+        log.disk.fill(true);
+
+        let mut batch = log.entry(BLOCK);
+        let refused = log.wal.write(&batch, true);
+        assert!(matches!(refused, Err(StorageError::Full { .. })));
+
+        let mut later = Batch::default();
+        if is_from_leader {
+            let mut entry = batch.entries[0].clone();
+            entry.index = 10;
+            (later.reset, later.entries) = (Some(meta.clone()), vec![entry]);
+        } else {
+            later.compact = Some(meta.clone());
+        }
+        log.wal.reorder(&mut batch, [later].into_iter());
+        log.wal.write(&batch, true).expect("a recycled segment");
+
+        let (_, found) = Wal::open(log.disk.crash(), options(2)).expect("an intact log");
+        let indices = Vec::from_iter(found.entries.iter().map(|entry| entry.index));
+        assert_eq!(found.snapshot, Some(meta));
+        assert_eq!(indices, if is_from_leader { vec![10] } else { vec![6, 7] });
+    }
 }

@@ -10,7 +10,7 @@ use oxetcd_replication::consensus::core::snapshot_schedule::SnapshotJob;
 use oxetcd_replication::consensus::core::{Core, Recovered, WalWrite, Work};
 use oxetcd_replication::consensus::message::{Body, Message};
 use oxetcd_replication::consensus::{
-    AppliedState, DriverInput, InputSender, Settings, commit, gather,
+    AppliedState, DriverInput, EntryJob, InputSender, Settings, commit, gather, make_space,
 };
 use oxetcd_replication::wal::{Batch, StorageError, Wal};
 use oxetcd_store::{HistoryLimits, Store, image};
@@ -114,6 +114,8 @@ pub struct Running {
     /// What the core knows of the space on a full disk.
     log_space: Option<u64>,
     snapshots: Vec<(Duration, SnapshotJob)>,
+    /// The long entry that is being executed, and the time at which it is done.
+    entry: Option<(Duration, Box<EntryJob>)>,
     pub permits: Arc<Semaphore>,
     /// Ids whose removal is committed, as far as it knows.
     pub removed_ids: Vec<MemberId>,
@@ -218,6 +220,7 @@ impl Host {
         settings.snapshot_every = Some(20);
         settings.trailing_entries = 4;
         settings.hash_every = 16;
+        settings.long_entry_keys = 1;
         settings.clock_written_every = CLOCK_WRITTEN_EVERY;
         settings
     }
@@ -310,6 +313,7 @@ impl Host {
             timer: here,
             log_space: None,
             snapshots: Vec::new(),
+            entry: None,
             permits: Arc::new(Semaphore::new(WAITING_MAX)),
             removed_ids: Vec::new(),
         });
@@ -381,7 +385,7 @@ impl Host {
             return (false, Progress::Crashed);
         }
         if saved {
-            self.send_input(DriverInput::Snapshot(message, Box::new(store)));
+            self.send_input(DriverInput::Snapshot(message, Box::new(|| Ok(store))));
         }
         let crashed_at_snapshot = saved && self.crashes_at(CrashPoint::Received);
         (
@@ -429,6 +433,8 @@ impl Host {
                 messages,
                 write,
                 snapshot,
+                entry,
+                replaced: _,
                 members: _,
                 removed_ids,
                 applied: _,
@@ -451,6 +457,11 @@ impl Host {
             if let Some(job) = snapshot {
                 let at = now + random.micros(100, 15_000);
                 running.snapshots.push((at, job));
+                output.due.push(at);
+            }
+            if let Some(job) = entry {
+                let at = now + random.micros(100, 15_000);
+                running.entry = Some((at, job));
                 output.due.push(at);
             }
         }
@@ -484,7 +495,7 @@ impl Host {
         let Some(running) = self.running.as_mut().filter(|_| !self.paused) else {
             return Progress::Fine;
         };
-        if let Some((_, number, batch)) = running.writing.take_if(|(at, ..)| *at <= now) {
+        if let Some((_, number, mut batch)) = running.writing.take_if(|(at, ..)| *at <= now) {
             let resets = batch.reset.is_some();
             if resets && self.crashes_at(CrashPoint::Resetting) {
                 self.disk
@@ -496,9 +507,10 @@ impl Host {
                 Err(StorageError::Full { .. }) => {
                     self.counts.waits_for_space += 1;
                     if let Some(running) = &mut self.running {
+                        let next = || running.queue.pop_front();
+                        let number = make_space(&mut running.wal, number, &mut batch, next);
                         running.writing = Some((now + SPACE_INTERVAL, number, batch));
                         running.retries_write = true;
-                        running.wal.look_for_space();
                     }
                     return Progress::Fine;
                 }
@@ -511,6 +523,9 @@ impl Host {
         let Some(running) = self.running.as_mut() else {
             return Progress::Fine;
         };
+        if let Some((_, job)) = running.entry.take_if(|(at, _)| *at <= now) {
+            let _ = running.reports.send(DriverInput::EntryExecuted(job.run()));
+        }
         for (_, job) in running.snapshots.extract_if(.., |(at, _)| *at <= now) {
             let bytes = save(&self.disk, &job.meta, &mut image::encode(&job.store)).ok();
             self.counts.taken += u64::from(bytes.is_some());
@@ -572,9 +587,8 @@ impl Running {
                         .for_each(|request| core.accept(request, now));
                 }
                 DriverInput::Message(message, _) => core.step(message, now),
-                DriverInput::Snapshot(message, store) => {
-                    core.snapshot_received(message, *store, now)
-                }
+                DriverInput::Snapshot(message, load) => core.snapshot_received(message, load),
+                DriverInput::EntryExecuted(executed) => core.entry_executed(executed),
                 DriverInput::Persisted(number) => core.persisted(number),
                 DriverInput::DiskStuck(is_stuck) => core.disk_stuck(is_stuck),
                 DriverInput::LogSpace(left) => core.log_space(left),

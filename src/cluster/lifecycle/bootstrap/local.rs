@@ -330,18 +330,31 @@ pub(super) fn recover(
 /// # Errors
 ///
 /// As for [`Snapshot::open`]; an image that cannot be decoded counts as damage.
-pub fn load_store(
+pub(crate) fn load_store(
     disk: &RealDisk,
     meta: &SnapshotMeta,
     limits: HistoryLimits,
 ) -> Result<Store, StorageError> {
+    decode_store(&Snapshot::open(disk, meta)?, limits, || ())
+}
+
+/// Decodes the store in an open snapshot file, and calls `progress` after each part.
+///
+/// # Errors
+///
+/// The file cannot be read, or its image cannot be decoded.
+pub fn decode_store(
+    file: &Snapshot<RealDisk>,
+    limits: HistoryLimits,
+    progress: impl Fn(),
+) -> Result<Store, StorageError> {
     const CHUNK_BYTES: usize = 1 << 20;
-    let file = Snapshot::open(disk, meta)?;
     let damaged = |error: image::ImageError| file.damaged(&error.to_string());
     let mut decoder = image::Decoder::new(limits);
     for offset in (0..file.image_bytes()).step_by(CHUNK_BYTES) {
         let chunk = file.chunk(offset, CHUNK_BYTES)?;
         decoder.feed(&chunk).map_err(damaged)?;
+        progress();
     }
     decoder.finish().map_err(damaged)
 }

@@ -36,7 +36,7 @@ const CHECKS: [(&str, Check, &str); 9] = [
     (
         "memory",
         memory,
-        "there is free memory, enough for a quota of v3 keys",
+        "there is free memory, enough for the quota",
     ),
     (
         "round trips",
@@ -501,7 +501,7 @@ fn explain_no_space(metrics: &Metrics) -> Symptom {
     } else {
         (
             "the keys fill the quota".to_owned(),
-            "delete keys and compact old v3 versions, or raise -quota-backend-bytes on all members",
+            "delete keys and compact old v3 versions, or raise -quota-backend-bytes on all members, and their memory if that limits the quota",
         )
     };
     let text = format!("alarm NOSPACE: writes that add data are refused; {cause}");
@@ -532,12 +532,23 @@ fn disk_space(metrics: &Metrics) -> Option<Symptom> {
     }
 }
 
+#[expect(
+    clippy::cast_possible_truncation,
+    reason = "it is a whole number of bytes"
+)]
 fn quota_used(metrics: &Metrics) -> Option<Symptom> {
     let quota = metrics.number("etcd_server_quota_backend_bytes")?;
-    let used = metrics.number_or_0("oxetcd_store_size_bytes") / quota.max(1.0);
+    let size = metrics.number_or_0("oxetcd_store_size_bytes");
+    let mut used = size / quota.max(1.0);
+    if let Some(memory) = metrics.number("oxetcd_memory_limit_bytes") {
+        // Small v2 keys fill the memory with their overhead, which lowers the quota as they are added.
+        let overhead = metrics.number_or_0("oxetcd_store_overhead_bytes");
+        let capacity = (largest_quota(memory as u64) as f64).max(quota + overhead);
+        used = used.max((size + overhead) / capacity);
+    }
+
     let text = format!("the store uses {:.0} % of its quota", used * 100.0);
-    let advice =
-        "delete keys, compact old v3 revisions, or raise -quota-backend-bytes on all members";
+    let advice = "delete keys, compact old v3 revisions, or raise -quota-backend-bytes on all members, and their memory if that limits the quota";
     (quota > 0.0 && used > 0.8).then_some((Level::Warning, text, advice))
 }
 
@@ -555,19 +566,22 @@ fn memory(metrics: &Metrics) -> Option<Symptom> {
             format_bytes(used),
             format_bytes(memory)
         );
-        let advice = "delete keys, or add memory to the host or cgroup: small v2 keys take many times their counted size";
+        let advice = "delete keys, or add memory to the host or cgroup";
         return Some((Level::Warning, text, advice));
     }
     if quota == 0 {
         let text = "no quota keeps the store within the memory".to_owned();
         return Some((Level::Warning, text, "set -quota-backend-bytes"));
     }
-    let largest = largest_quota(memory);
+
+    // A member exceeds the rule only for a store that was already too large at its start.
+    let overhead = metrics.number_or_0("oxetcd_store_overhead_bytes") as u64;
+    let largest = largest_quota(memory).saturating_sub(overhead).max(1);
     let text = format!(
         "{} of memory can hold a quota of at most {largest} bytes, not of {quota}",
         format_bytes(memory)
     );
-    let advice = "lower -quota-backend-bytes, or add memory to the host or cgroup";
+    let advice = "add memory to the host or cgroup, or delete keys";
     (quota > largest).then_some((Level::Warning, text, advice))
 }
 

@@ -14,6 +14,7 @@ use oxetcd_base::cluster::{MemberId, Refusal};
 use oxetcd_store::{Event, Interest, Path, Store};
 
 use super::change::ClusterChange;
+use super::executor::ExecutedEntry;
 use super::message::{LeaseRequest, LeaseResponse, Message};
 use super::response::{Position, Refused, Responder};
 use crate::wal::{SnapshotMeta, StorageError};
@@ -28,14 +29,19 @@ use crate::wal::{SnapshotMeta, StorageError};
 /// - I/O results arrive only for work that the driver itself started.
 pub type InputSender = mpsc::UnboundedSender<DriverInput>;
 
+/// A function that decodes a received snapshot into a store.
+pub type LoadStore = Box<dyn FnOnce() -> Result<Store, StorageError> + Send + Sync>;
+
 pub enum DriverInput {
     /// A batch of requests from this member's clients.
     Requests(Vec<DriverRequest>),
     /// A message from a peer. The permit applies backpressure to the peer's connection until the message is handled.
     Message(Message, Option<OwnedSemaphorePermit>),
-    /// A snapshot message from the leader, and the decoded store. The snapshot file is already
-    /// synced to this member's disk.
-    Snapshot(Message, Box<Store>),
+    /// A snapshot message from the leader. The snapshot file is already synced to this member's
+    /// disk, and its checksum is verified.
+    Snapshot(Message, LoadStore),
+    /// The result of a long entry's background job.
+    EntryExecuted(Box<ExecutedEntry>),
     /// All WAL writes up to this sequence number are on disk.
     Persisted(u64),
     /// Whether the kernel reports stuck I/O on this member's disk.

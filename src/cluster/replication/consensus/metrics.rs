@@ -55,6 +55,10 @@ pub struct Metrics {
     pub snapshot_bytes: Number,
     /// The number of failed attempts to write a snapshot, for example on a full disk.
     pub failed_snapshots: Number,
+    /// The quota that this member enforces, in bytes, or 0 if there is none.
+    pub quota_bytes: Number,
+    /// The approximate memory of the store that does not count towards the quota, in bytes.
+    pub overhead_bytes: Number,
     pub operations: OperationCounts,
     /// Reads that timed out although there was a leader.
     pub slow_reads: Number,

@@ -4,6 +4,7 @@
 //! The driver receives its work as `DriverInput`s.
 //!
 //! - `core`: the Raft logic, without I/O.
+//! - `executor`: the execution of committed commands.
 //! - `pending`: requests and work that have not completed yet.
 //! - `driver`: the task that runs the core, and the WAL thread.
 //! - `adapter`: glue for the raft crate, whose types stay inside this module.
@@ -17,6 +18,7 @@ mod change_logger;
 pub mod core;
 pub mod driver;
 mod error;
+mod executor;
 pub mod handle;
 pub mod input;
 pub mod message;
@@ -36,8 +38,9 @@ pub use driver::wakes::Wakes;
 pub use driver::wal_thread::{commit, gather, make_space};
 pub use driver::{End, wall_clock};
 pub use error::{DriverError, StartError};
+pub use executor::{EntryJob, ExecutedEntry};
 pub use handle::{Handle, StopDelay, watch_key_changes, watch_leadership};
-pub use input::{DriverInput, InputSender, LiveWatch, StartedWatch, WatchRest};
+pub use input::{DriverInput, InputSender, LiveWatch, LoadStore, StartedWatch, WatchRest};
 pub use metrics::Metrics;
 pub use pending::member_changes::{command_of, follow_membership};
 pub use response::{Position, Refused, Responder, V2Written, V3Written};

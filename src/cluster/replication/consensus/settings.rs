@@ -19,7 +19,7 @@ pub(super) const APPENDS_IN_FLIGHT_MIN: usize = 4;
 const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
 
 /// Maximum bytes of entries applied under one acquisition of the store's lock, unless a single entry is larger.
-const APPLY_BYTES_MAX: u64 = 1 << 20;
+pub(super) const APPLY_BYTES_MAX: u64 = 1 << 20;
 
 /// The base timeout for a pending read or write. [`scale_timeout`] extends it on slow links.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -73,6 +73,10 @@ pub struct Settings {
     pub hash_every: u64,
     /// The quota: the total bytes of keys and values at which the NOSPACE alarm stops writes. `None` means no limit.
     pub store_bytes_max: Option<u64>,
+    /// The size of the largest store that this member's memory holds, including the store's overhead. It lowers the quota.
+    pub capacity: Option<u64>,
+    /// The number of keys above which an entry that visits them is applied in the background.
+    pub long_entry_keys: usize,
     /// Maximum number of entries by which a learner may lag behind the commit index and still be promoted to voter.
     pub learner_lag_max: u64,
 }
@@ -94,6 +98,8 @@ impl Settings {
             clock_written_every: Duration::from_secs(10),
             hash_every: 16_384,
             store_bytes_max: None,
+            capacity: None,
+            long_entry_keys: 10_000,
             learner_lag_max: 1_000,
         }
     }

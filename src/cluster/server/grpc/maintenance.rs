@@ -46,11 +46,10 @@ pub(super) async fn status(call: &Call, _: StatusRequest) -> Result<StatusRespon
         is_learner: !applied.is_voter(call.member_id),
         storage_version: MINOR_VERSION.to_owned(),
         // As in etcd, a negative quota is none.
-        db_size_quota: call
-            .service
-            .limits
-            .quota_bytes
-            .map_or(-1, |bytes| i64::try_from(bytes).unwrap_or(i64::MAX)),
+        db_size_quota: match applied.metrics.quota_bytes.get() {
+            0 => -1,
+            bytes => i64::try_from(bytes).unwrap_or(i64::MAX),
+        },
         downgrade_info: Some(DowngradeInfo::default()),
     })
 }

@@ -6,15 +6,16 @@ use std::thread;
 
 use tracing::error;
 
-use oxetcd_lifecycle::bootstrap::local::load_store;
+use oxetcd_lifecycle::bootstrap::local::decode_store;
 use oxetcd_replication::consensus::message::{Body, Message, RaftKind};
-use oxetcd_replication::consensus::{DriverInput, InputSender};
+use oxetcd_replication::consensus::{DriverInput, InputSender, LoadStore};
 use oxetcd_replication::transport::{Inbox, Report};
-use oxetcd_replication::wal::{RealDisk, StorageError};
-use oxetcd_store::{HistoryLimits, Store};
+use oxetcd_replication::wal::{RealDisk, Snapshot, StorageError};
+use oxetcd_store::HistoryLimits;
+use oxetcd_system::host::systemd;
 
 /// Returns a callback that passes messages and events from peer connections to the Raft driver. A
-/// received snapshot is first loaded from disk on a separate thread.
+/// received snapshot is first verified on a separate thread.
 pub(super) fn inbox(inputs: InputSender, disk: RealDisk, limits: HistoryLimits) -> Inbox {
     Arc::new(move |report| {
         let input = match report {
@@ -23,9 +24,9 @@ pub(super) fn inbox(inputs: InputSender, disk: RealDisk, limits: HistoryLimits) 
                 if is_snapshot(&message) {
                     let inputs = inputs.clone();
                     let disk = disk.clone();
-                    thread::spawn(move || match read_snapshot(&disk, &message, limits) {
-                        Ok(store) => {
-                            let _ = inputs.send(DriverInput::Snapshot(message, Box::new(store)));
+                    thread::spawn(move || match open_snapshot(&disk, &message, limits) {
+                        Ok(load) => {
+                            let _ = inputs.send(DriverInput::Snapshot(message, load));
                             drop(reservation);
                         }
                         Err(SnapshotError::Storage(error)) if !error.is_missing() => {
@@ -67,19 +68,24 @@ fn is_snapshot(message: &Message) -> bool {
 enum SnapshotError {
     #[error("the message does not describe a snapshot")]
     NoSnapshot,
-    /// The snapshot file cannot be read or decoded.
+    /// The snapshot file cannot be read, or is damaged.
     #[error("{0}")]
     Storage(StorageError),
 }
 
-fn read_snapshot(
+fn open_snapshot(
     disk: &RealDisk,
     message: &Message,
     limits: HistoryLimits,
-) -> Result<Store, SnapshotError> {
+) -> Result<LoadStore, SnapshotError> {
     let Body::Raft(raft) = &message.body else {
         return Err(SnapshotError::NoSnapshot);
     };
     let meta = raft.snapshot.as_ref().ok_or(SnapshotError::NoSnapshot)?;
-    load_store(disk, meta, limits).map_err(SnapshotError::Storage)
+    let file = Snapshot::open(disk, meta).map_err(SnapshotError::Storage)?;
+
+    // Report the progress to systemd, because the driver answers no liveness check while it loads.
+    Ok(Box::new(move || {
+        decode_store(&file, limits, systemd::alive)
+    }))
 }

@@ -31,7 +31,7 @@ use oxetcd_replication::wal::{
     DataDir, EntryKind, Note, RealDisk, StorageError, random_number, write_snapshot,
 };
 use oxetcd_system::config::{AutoCompaction, Console, MemberConfig, V3Limits};
-use oxetcd_system::host::{Failure, systemd};
+use oxetcd_system::host::{Failure, memory_limit, systemd};
 use oxetcd_system::net::RuntimeThread;
 use oxetcd_system::net::tls::Connector;
 
@@ -601,6 +601,7 @@ fn settings(
         .with_timing(config.heartbeat_interval, config.election_timeout);
     settings.snapshot_every = config.snapshot_count;
     settings.store_bytes_max = config.quota_bytes;
+    settings.capacity = memory_limit::read().map(memory_limit::largest_quota);
     settings.first_number = random_number()? >> 25;
     Ok(settings)
 }

@@ -151,7 +151,7 @@ impl Server {
         let v3_url = client.reserve_v3(&config).await?;
 
         warn_if_closed(&config, &tls);
-        monitoring::warn_if_quota_exceeds_memory(&config);
+        monitoring::log_lowered_quota(&config);
         let metrics = monitoring::measure(&config, &tls, &[("client", &client), ("peer", &peer)]);
 
         // Keep `_starting` alive until this function returns. Dropping it closes the monitoring connections that were

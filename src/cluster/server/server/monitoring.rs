@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use tokio::runtime::Handle;
-use tracing::{info, warn};
+use tracing::info;
 
 use oxetcd_base::cluster::Address;
 use oxetcd_lifecycle::bootstrap::has_keys_outside;
@@ -69,19 +69,17 @@ pub(super) fn show(port: &mut Option<Port>, endpoint: Endpoint) -> Result<(), Fa
     Ok(())
 }
 
-/// Warns if a member would run out of memory before the quota refuses a write.
-pub(super) fn warn_if_quota_exceeds_memory(config: &MemberConfig) {
+/// Logs the quota that the memory allows, if it is less than the configured one.
+pub(super) fn log_lowered_quota(config: &MemberConfig) {
     let Some((quota_bytes, memory_bytes)) = config.quota_bytes.zip(memory_limit::read()) else {
         return;
     };
 
     let largest = memory_limit::largest_quota(memory_bytes);
     if quota_bytes > largest {
-        warn!(
-            quota_bytes,
+        info!(
             memory_bytes,
-            "the memory of this host or cgroup cannot hold the quota: set -quota-backend-bytes to at most {largest}, or \
-             add memory"
+            "the memory of this host or cgroup lowers the quota to {largest} bytes"
         );
     }
 }
@@ -104,7 +102,6 @@ pub(super) fn measure(
             .filter_map(|(port, tls)| Some((port, tls.clone()?)))
             .collect(),
         election_timeout: config.election_timeout,
-        quota_bytes: config.quota_bytes,
         data_dir: config.data_dir.clone(),
         has_keys_outside: has_keys_outside(config),
         started: Timestamp::now(),

@@ -10,8 +10,8 @@ use tracing::{info, warn};
 
 use oxetcd_base::cluster::Address;
 use oxetcd_system::config::{Console, Listen, MemberConfig, hostname};
-use oxetcd_system::host::Failure;
 use oxetcd_system::host::systemd::Sockets;
+use oxetcd_system::host::{Failure, memory_limit};
 use oxetcd_system::limits;
 use oxetcd_system::net::RuntimeThread;
 use oxetcd_system::net::exposure::PortKind;
@@ -88,7 +88,8 @@ pub(super) async fn reserve_ports(
     let client_runtime = Handle::current();
     let peer_runtime = thread.runtime().clone();
     let files = limits::raise_open_files();
-    let budget = limits::client_port(&config.client_limits, files);
+    let client_limits = config.client_limits.within(memory_limit::read());
+    let budget = limits::client_port(&client_limits, files);
     let listen = &config.client.listen;
     let inherited = sockets.client;
     let protocols = Protocols {

@@ -105,7 +105,7 @@ pub static TABLE: &[Metric] = &[
     row("oxetcd_missing_voters", Gauge, Count, &["names"], "Number of initial voters that have not joined, and their names. They count for the quorum."),
     row("oxetcd_election_timeout_seconds", Gauge, Seconds, &[], "Time without a heartbeat before an election (-peer-election-timeout)."),
     row("oxetcd_alarm", Gauge, Count, &["alarm"], "Whether this member has an alarm: CORRUPT (its store differs from another member's) or NOSPACE (its disk is full, or its store has reached the quota)."),
-    row("etcd_server_quota_backend_bytes", Gauge, Bytes, &[], "Length of all keys and values above which writes are refused (-quota-backend-bytes); 0 for no limit."),
+    row("etcd_server_quota_backend_bytes", Gauge, Bytes, &[], "Length of all keys and values above which writes are refused: -quota-backend-bytes, or less if the memory holds less; 0 for no limit."),
 
     row("etcd_disk_wal_fsync_duration_seconds", Histogram, Seconds, &[], "Time to write a batch of entries to the log and sync it."),
     row("oxetcd_wal_unsynced_seconds", Gauge, Seconds, &[], "Age of the oldest write to the log that is not on disk yet."),
@@ -128,6 +128,7 @@ pub static TABLE: &[Metric] = &[
     row("oxetcd_store_index", Gauge, Count, &[], "Index of the last change of the store (X-Etcd-Index)."),
     row("oxetcd_store_keys", Gauge, Count, &[], "Number of keys and directories of the v2 tree."),
     row("oxetcd_store_size_bytes", Gauge, Bytes, &[], "Size that counts towards the quota: the keys and values of the v2 tree, and all v3 versions and leases."),
+    row("oxetcd_store_overhead_bytes", Gauge, Bytes, &[], "Estimated memory of the store that does not count towards the quota: indexes of keys, and histories. It lowers a quota that the memory limits."),
     row("oxetcd_store_expired_total", Counter, Count, &[], "Keys and directories that expired."),
     row("oxetcd_store_expiry_lag_seconds", Gauge, Seconds, &[], "Time since the earliest deadline of a key that still exists; 0 if none has passed."),
     row("oxetcd_history_events", Gauge, Count, &[], "Number of events in the history."),

@@ -8,8 +8,11 @@ use nix::sys::sysinfo::sysinfo;
 use super::cgroups::{ControlGroups, MOUNT};
 use super::procfs::SELF;
 
-/// Memory of a member besides its store, in bytes.
-const BASE_BYTES: u64 = 64 << 20;
+/// Memory of a member with an empty store and a few clients, in bytes.
+const BASE_BYTES: u64 = 96 << 20;
+
+/// The quota of a member with too little memory for the rule, so that it can still hold some configuration.
+const QUOTA_BYTES_MIN: u64 = 8 << 20;
 
 /// Returns the memory of the host, or the lowest limit of this process's cgroups, in bytes; none if neither is known.
 pub fn read() -> Option<u64> {
@@ -24,10 +27,12 @@ pub fn read_for(groups: &ControlGroups) -> Option<u64> {
     host.into_iter().chain(group).min()
 }
 
-/// Returns the largest quota for a member with this much memory, in bytes. A restart needs a quarter more than the store.
-/// That holds for v3 keys, which count with their overhead; those of v2 do not.
+/// Returns the largest quota for a member with this much memory, in bytes.
+///
+/// A member needs 96 MiB and twice its quota. A full store needs more than its counted size while all its keys are
+/// deleted or compacted, and the rest is for the log and the clients.
 pub fn largest_quota(memory: u64) -> u64 {
-    memory.saturating_sub(BASE_BYTES) / 5 * 4
+    (memory.saturating_sub(BASE_BYTES) / 2).max(QUOTA_BYTES_MIN)
 }
 
 /// Returns the lowest limit of `groups` and of their ancestors.
@@ -52,6 +57,13 @@ fn read_cgroups(mount: &Path, groups: &ControlGroups) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_quota_is_half_of_the_memory_beyond_the_base() {
+        for (memory_mib, quota_mib) in [(4192, 2048), (512, 208), (128, 16), (64, 8)] {
+            assert_eq!(largest_quota(memory_mib << 20), quota_mib << 20);
+        }
+    }
 
     #[test]
     fn the_lowest_limit_of_a_group_and_its_ancestors_counts() {

@@ -438,6 +438,19 @@ mod tests {
     }
 
     #[test]
+    fn little_memory_lowers_the_limits_on_buffers() {
+        let defaults = ClientLimits {
+            request_bytes: 256 << 20,
+            long_responses: 1024,
+            ..limits()
+        };
+        let small = defaults.within(Some(512 << 20));
+        assert_eq!((small.request_bytes, small.long_responses), (32 << 20, 128));
+        assert_eq!(defaults.within(Some(4 << 30)), defaults);
+        assert_eq!(defaults.within(None), defaults);
+    }
+
+    #[test]
     fn a_share_grows_to_the_limit() {
         let budget = client_port(&limits(), 1 << 20);
         let one = client(&budget, "::ffff:10.0.0.1");

@@ -230,7 +230,7 @@ impl Forecast {
             ));
         } else if config.quota_bytes.is_some_and(|quota| quota > largest) {
             self.warn(format!(
-                "the {memory} of memory of this host or cgroup cannot hold the quota: set quota-backend-bytes to at most {largest}"
+                "the {memory} of memory of this host or cgroup cannot hold the quota, so the member lowers it to {largest} bytes"
             ));
         }
     }

@@ -71,10 +71,14 @@ impl Core {
     /// Raises and clears this member's alarms. Called once per tick.
     pub(super) fn maintain_alarms(&mut self, now: Duration) {
         let me = self.settings.member;
-        let (bytes, active) = self.applier.with_store(|store| {
+        let (bytes, quota, active) = self.applier.with_store(|store| {
             let raised = store.alarms().filter(|(member, _)| *member == me);
             let active: Vec<Alarm> = raised.map(|(_, alarm)| alarm).collect();
-            (self.count_quota_bytes(store), active)
+            (
+                self.count_quota_bytes(store),
+                self.find_quota(store),
+                active,
+            )
         });
         let is_active = |alarm| active.contains(&alarm);
 
@@ -90,9 +94,7 @@ impl Core {
 
         let changes = Alarm::ALL.map(|alarm| {
             let is_wanted = match alarm {
-                Alarm::Quota => {
-                    is_above_quota(bytes, self.settings.store_bytes_max, is_active(alarm))
-                }
+                Alarm::Quota => is_above_quota(bytes, quota, is_active(alarm)),
                 Alarm::DiskFull => self.is_disk_full(),
                 Alarm::Corrupt => is_corrupt,
             };

@@ -1,5 +1,6 @@
 //! Applies committed entries to the store, then delivers responses to pending writes and events to watches.
 
+use std::collections::VecDeque;
 use std::sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use raft::eraftpb::{self, EntryType};
@@ -7,20 +8,20 @@ use raft::{RawNode, StateRole};
 use tracing::{error, info};
 
 use oxetcd_base::cluster::{Member, MemberId};
-use oxetcd_store::mvcc::{Operation, Reply, WatchIndex};
-use oxetcd_store::{Code, Command, Event, Interest, LogEntry, Stamped, Store, codec};
+use oxetcd_store::mvcc::WatchIndex;
+use oxetcd_store::{Command, HistoryLimits, Interest, LogEntry, Stamped, Store, codec};
 
 use crate::consensus::adapter::raft_log::RaftLog;
 use crate::consensus::applied_state::{AppliedState, RaftStatus};
 use crate::consensus::change_logger::ChangeLogger;
 use crate::consensus::driver::wakes::{Waiter, batch_wakeups};
-use crate::consensus::input::{Delivery, StartedWatch, WatcherId};
-use crate::consensus::metrics::Metrics;
-use crate::consensus::operation_counts::ApplyTimer;
+use crate::consensus::executor::{EntryJob, ExecutedEntry, Executor, Logged};
+use crate::consensus::input::{Delivery, LoadStore, StartedWatch, WatcherId};
 use crate::consensus::pending::member_changes::{self, Changes};
 use crate::consensus::pending::subscriptions::Subscriptions;
 use crate::consensus::pending::writes::PendingWrites;
-use crate::consensus::response::{Position, Refused, Responder, Response, V2Written, V3Written};
+use crate::consensus::response::Response;
+use crate::consensus::settings::{APPLY_BYTES_MAX, Settings};
 use crate::wal::{Configuration, SnapshotMeta};
 
 /// The component that applies committed entries to the store. Nothing else writes to
@@ -28,22 +29,35 @@ use crate::wal::{Configuration, SnapshotMeta};
 pub(crate) struct Applier {
     applied: Arc<RwLock<AppliedState>>,
     subscriptions: Subscriptions,
-    pub(super) watches: Arc<WatchIndex>,
+    pub(super) executor: Executor,
     configuration: Configuration,
     applied_index: u64,
     hash_every: u64,
-    events: Vec<Arc<Event>>,
-    responses: Vec<Response>,
+    pub(super) long_entry_keys: usize,
+    /// The committed entries that are not applied yet. They wait here while the first one is long.
+    backlog: VecDeque<eraftpb::Entry>,
+    background: Background,
     /// The commit index at startup. Entries up to this index are replayed from before the restart,
     /// so `logger` does not print their changes again.
     replayed_index: u64,
     logger: ChangeLogger,
-    metrics: Arc<Metrics>,
-    timer: ApplyTimer,
+}
+
+/// The progress of the background job for the first entry of the backlog.
+enum Background {
+    Idle,
+    Running,
+    Done(Box<ExecutedEntry>),
 }
 
 #[derive(Default)]
 pub(crate) struct ApplyOutcome {
+    /// The number of applied log entries.
+    pub(crate) entries: usize,
+    /// The long entry at which the batch has stopped.
+    pub(crate) job: Option<Box<EntryJob>>,
+    /// The store from before a long entry.
+    pub(crate) replaced: Option<Box<Store>>,
     /// The total payload size of the applied log entries.
     pub(crate) bytes: u64,
     /// Whether the member list or the Raft configuration (voters and learners) changed.
@@ -61,30 +75,48 @@ impl Applier {
         watches: Arc<WatchIndex>,
         applied_index: u64,
         configuration: Configuration,
-        hash_every: u64,
+        settings: &Settings,
         replayed_index: u64,
     ) -> Self {
         let metrics = lock(&applied).metrics.clone();
         Self {
             applied,
             subscriptions,
-            watches,
+            executor: Executor::new(watches, metrics),
             configuration,
             applied_index,
-            hash_every,
-            events: Vec::new(),
-            responses: Vec::new(),
+            hash_every: settings.hash_every,
+            long_entry_keys: settings.long_entry_keys,
+            backlog: VecDeque::new(),
+            background: Background::Idle,
             replayed_index,
             logger: ChangeLogger::default(),
-            metrics,
-            timer: ApplyTimer::default(),
         }
     }
 
-    /// Applies `committed` under a single write lock. Responses and events are buffered until [`Applier::deliver`].
+    /// Queues committed entries for [`Applier::apply`].
+    pub(crate) fn add(&mut self, committed: Vec<eraftpb::Entry>) {
+        self.backlog.extend(committed);
+    }
+
+    /// Records the result of the job that [`Applier::apply`] has returned.
+    pub(crate) fn record_executed(&mut self, executed: Box<ExecutedEntry>) {
+        self.background = Background::Done(executed);
+    }
+
+    /// Returns whether any committed entry is queued or being executed.
+    pub(crate) fn is_behind(&self) -> bool {
+        !self.backlog.is_empty()
+    }
+
+    pub(crate) fn can_apply(&self) -> bool {
+        self.is_behind() && !matches!(self.background, Background::Running)
+    }
+
+    /// Applies a batch of the queued entries under a single write lock, if [`Applier::can_apply`]. Stops at a long
+    /// entry, and returns a job for it. Responses and events are buffered until [`Applier::deliver`].
     pub(crate) fn apply(
         &mut self,
-        committed: Vec<eraftpb::Entry>,
         raft: &mut RawNode<RaftLog>,
         writes: &mut PendingWrites,
         changes: &mut Changes,
@@ -96,9 +128,9 @@ impl Applier {
         let rules = applied.store.access_hash();
         let mut logged = applied.store.last_change_id();
 
-        for entry in committed {
-            self.applied_index = entry.index;
-            outcome.bytes += (entry.data.len() + entry.context.len()) as u64;
+        while outcome.bytes < APPLY_BYTES_MAX
+            && let Some(entry) = self.backlog.pop_front()
+        {
             let decoded = match entry.get_entry_type() {
                 EntryType::EntryNormal => self.command(&entry),
                 EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => {
@@ -117,20 +149,43 @@ impl Applier {
                 );
             }
 
-            if let Some(decoded) = &decoded {
-                self.apply_command(
-                    &mut applied.store,
-                    decoded,
-                    &entry,
-                    raft_status.term,
-                    writes,
-                );
+            let id = decoded.as_ref().and_then(LogEntry::id);
+            if let Background::Done(executed) =
+                std::mem::replace(&mut self.background, Background::Idle)
+            {
+                let store = self.executor.join(*executed);
+                outcome.replaced = Some(Box::new(std::mem::replace(&mut applied.store, store)));
+            } else if let Some(decoded) = &decoded {
+                let responder = id.and_then(|id| writes.take(id));
+                let (store, term) = (&mut applied.store, raft_status.term);
+                let logged = Logged {
+                    index: entry.index,
+                    term: entry.term,
+                };
+
+                if store.is_long_entry(decoded, self.long_entry_keys) {
+                    outcome.job = Some(Box::new(EntryJob {
+                        executor: self.executor.fork(),
+                        store: store.clone(),
+                        entry: decoded.clone(),
+                        logged,
+                        term,
+                        responder,
+                    }));
+                    self.background = Background::Running;
+                    self.backlog.push_front(entry);
+                    break;
+                }
+                (self.executor).execute(store, decoded, logged, term, responder);
             }
 
+            self.applied_index = entry.index;
+            outcome.entries += 1;
+            outcome.bytes += (entry.data.len() + entry.context.len()) as u64;
             if entry.index <= self.replayed_index {
                 logged = applied.store.last_change_id();
             }
-            changes.set_applied(entry.index, decoded.as_ref().and_then(LogEntry::id));
+            changes.set_applied(entry.index, id);
             if entry.index % self.hash_every == 0 {
                 outcome.hash = Some((entry.index, applied.store.hash()));
             }
@@ -163,12 +218,23 @@ impl Applier {
     }
 
     /// Replaces the store with the leader's snapshot, and ends all v2 watches.
-    pub(crate) fn install(&mut self, meta: &SnapshotMeta, store: Store) {
+    ///
+    /// The memory need not hold two stores, so this frees the old one before it loads the new one. It holds
+    /// the lock meanwhile, so that readers wait instead of finding no keys.
+    pub(crate) fn install(&mut self, meta: &SnapshotMeta, load: LoadStore) {
         self.applied_index = meta.index;
         self.configuration = meta.configuration.clone();
 
         let mut applied = lock(&self.applied);
-        let mut store = store;
+        let mut empty = Store::new(HistoryLimits::default());
+        empty.keep_counting(&applied.store);
+        applied.store = empty;
+        self.executor.watches.release_retained();
+
+        // Panic on an error, because there is no store left to serve from. The log still begins
+        // with the member's own snapshot, so a restart recovers.
+        let mut store = load()
+            .unwrap_or_else(|error| panic!("cannot load the snapshot {}: {error}", meta.index));
         store.keep_counting(&applied.store);
         applied.loaded_version = store.version();
         applied.store = store;
@@ -186,7 +252,10 @@ impl Applier {
         stream: bool,
         since: Option<u64>,
     ) -> StartedWatch {
-        debug_assert!(self.events.is_empty(), "all applied events are delivered");
+        debug_assert!(
+            self.executor.events.is_empty(),
+            "all applied events are delivered"
+        );
         let applied = self.applied.clone();
         let applied = applied
             .read()
@@ -274,121 +343,26 @@ impl Applier {
         expect_valid(codec::decode_entry(&stamped), entry.index)
     }
 
-    /// Applies a command to the store. If a client of this member is waiting for the write, keeps
-    /// the response to send to that client.
-    fn apply_command(
-        &mut self,
-        store: &mut Store,
-        entry: &LogEntry,
-        logged: &eraftpb::Entry,
-        term: u64,
-        writes: &mut PendingWrites,
-    ) {
-        let responder = entry.id().and_then(|id| writes.take(id));
-        let (author, inner) = entry.split_author();
-
-        let v3_result = match inner {
-            LogEntry::V3 { stamp, id, command } => {
-                if matches!(command.operation, Operation::Maintain) {
-                    self.watches.retain_before_sweep(store.keyspace());
-                }
-                let started = self.timer.start(&command.operation);
-                let keys = store.keyspace().count();
-                let result = store.apply_v3_entry(*stamp, *id, logged.term, command, author);
-
-                let counts = &self.metrics.operations;
-                if let Some(result) = &result {
-                    let took = self.timer.stop(&command.operation, started);
-                    counts.add_duration(&command.operation, result.is_ok(), took);
-                    if let Ok(Reply::Kv(result)) = result {
-                        counts.count(result);
-                    } else {
-                        let ended_with_lease = keys.saturating_sub(store.keyspace().count());
-                        counts.deletes.add(ended_with_lease as u64);
-                    }
-                }
-                Some(result)
-            }
-            LogEntry::Renewals {
-                stamp,
-                id,
-                renewals,
-            } => Some(store.apply_renewals(*stamp, *id, logged.term, renewals)),
-            LogEntry::Command(_)
-            | LogEntry::Raise { .. }
-            | LogEntry::KeyRenewals { .. }
-            | LogEntry::Permits { .. }
-            | LogEntry::Hosts { .. }
-            | LogEntry::Records { .. }
-            | LogEntry::Decision { .. }
-            | LogEntry::History { .. }
-            | LogEntry::Authored { .. }
-            | LogEntry::ClientUrls { .. } => None,
-        };
-
-        if let Some(result) = v3_result {
-            if let Some(Responder::V3(sender)) = responder {
-                let revision = store.keyspace().revision();
-                let written = result.map(|result| V3Written {
-                    result,
-                    revision,
-                    term,
-                });
-                let written = written.ok_or(Refused::Unanswered);
-                self.responses.push(Response::V3(sender, written));
-            }
-            return;
-        }
-
-        let result = store.apply_entry(entry, logged.term, &mut self.events);
-        let Some(Responder::V2(sender)) = responder else {
-            return;
-        };
-
-        let store_index = match &result {
-            Ok(Some(outcome)) => outcome.index(),
-            Err(error) => error.index,
-            Ok(None) => store.index(),
-        };
-        let position = Position {
-            index: store_index,
-            raft_index: logged.index,
-            raft_term: term,
-        };
-        let is_duplicate = matches!(
-            (&result, inner),
-            (Err(error), LogEntry::Command(stamped))
-                if error.code == Code::InvalidField && store.has_evicted_response(&stamped.command)
-        );
-
-        let written = result.transpose().map(|result| V2Written {
-            result,
-            position,
-            is_duplicate,
-        });
-        // There is no result if the store skipped the command as a duplicate. Report the outcome as
-        // unknown in that case.
-        let written = written.ok_or(Refused::Unanswered);
-        self.responses.push(Response::V2(sender, written));
-    }
-
     /// Sends the responses and watch events that [`Applier::apply`] has buffered.
     ///
     /// Call this before registering a new watch. The buffered events are already in the store's
     /// history, so a watch that replays the history would otherwise receive them twice.
     pub(crate) fn deliver(&mut self) {
-        if self.responses.is_empty() && self.events.is_empty() {
+        let Executor {
+            responses, events, ..
+        } = &mut self.executor;
+        if responses.is_empty() && events.is_empty() {
             return;
         }
 
         // Send responses first, so that they do not wait behind an event for thousands of watchers.
         batch_wakeups(Waiter::Request, || {
-            self.responses.drain(..).for_each(Response::send);
+            responses.drain(..).for_each(Response::send);
         });
         // Sending the events last is safe even if a client reacts to its response by starting a
         // watch. Watches are registered on this thread, so the new watch starts after this call and
         // cannot receive these events twice.
-        self.subscriptions.deliver(self.events.drain(..));
+        self.subscriptions.deliver(events.drain(..));
     }
 }
 

@@ -8,22 +8,16 @@ use std::time::Duration;
 use tracing::info;
 
 use oxetcd_store::mvcc::{Keyspace, Revision};
-use oxetcd_store::{ClusterTime, Store};
+use oxetcd_store::{Alarm, ClusterTime, Store};
 
 use super::Core;
+use super::quota::LAG_BYTES;
 
 /// The fraction of the quota (1/64) that old v3 key versions must exceed before they are compacted
 /// to free space. Without this threshold, a nearly full store would be compacted after every write.
 ///
 /// For large quotas, the threshold is capped at half of `LAG_BYTES`.
 const QUOTA_SHARE_MIN: u64 = 64;
-
-/// The number of bytes of v3 history that are exempt from the quota. The exemption lets a nearly
-/// full store accept writes while it waits for automatic compaction.
-///
-/// The exemption is capped, because the leader could be configured to retain the history instead of
-/// compacting it.
-const LAG_BYTES: usize = 64 << 20;
 
 /// The size of the v3 history above which compaction is urgent, if the store is also near its
 /// quota. The leader then compacts at once, instead of at the next heartbeat.
@@ -50,9 +44,10 @@ impl Core {
                 return None;
             }
 
-            let (revision, reason) = match self.settings.store_bytes_max {
-                Some(quota) if is_near_quota(store, quota) => (halve(keyspace)?, "quota"),
-                Some(_) | None => (keyspace.aged_compaction(now)?, "age"),
+            let (revision, reason) = if self.needs_space(store) {
+                (halve(keyspace)?, "quota")
+            } else {
+                (keyspace.aged_compaction(now)?, "age")
             };
             let history_bytes = keyspace.past_bytes();
             info!(revision, history_bytes, reason, "compacting automatically");
@@ -74,11 +69,10 @@ impl Core {
 
         let is_urgent = self.applier.with_store(|store| {
             let keyspace = store.keyspace();
-            let is_near = |quota| is_near_quota(store, quota);
             !keyspace.is_swept_to(keyspace.compacted())
                 || !self.keeps_history
                     && keyspace.past_bytes() > URGENT_BYTES
-                    && self.settings.store_bytes_max.is_some_and(is_near)
+                    && self.needs_space(store)
         });
 
         if is_urgent && self.may_expire(now) {
@@ -103,14 +97,12 @@ impl Core {
         1 + 2 * behind
     }
 
-    /// Returns the store size to compare with the quota. Excludes up to [`LAG_BYTES`] of old v3 key
-    /// versions, if automatic compaction might be about to free them.
-    pub(super) fn count_quota_bytes(&self, store: &Store) -> u64 {
-        // Count the full size if this member is the leader and the operator has configured how much
-        // v3 history to retain. That setting disables the default compaction by age and quota.
-        let is_kept = self.keeps_history && self.leads();
-        let allowance = if is_kept { 0 } else { LAG_BYTES };
-        (store.size().bytes - store.keyspace().past_bytes().min(allowance)) as u64
+    /// Returns whether the old v3 versions must be compacted to stay within a member's quota.
+    fn needs_space(&self, store: &Store) -> bool {
+        // A member with less memory has a lower quota, of which the leader learns only by its alarm.
+        let is_counted = store.keyspace().past_bytes() > LAG_BYTES;
+        is_counted && store.write_stop() == Some(Alarm::Quota)
+            || (self.find_quota(store)).is_some_and(|quota| is_near_quota(store, quota))
     }
 }
 

@@ -1,9 +1,9 @@
 //! The consensus state machine of one member. It runs the Raft node, applies committed entries to
 //! the store, and tracks pending requests.
 //!
-//! This module does no I/O. It takes timestamped inputs, and returns the I/O to perform as
-//! [`Work`]. The driver performs it on real disks and sockets. The simulation tests use simulated
-//! ones.
+//! This module does no I/O, except that it calls the [`LoadStore`] of a received snapshot. It takes
+//! timestamped inputs, and returns the I/O to perform as [`Work`]. The driver performs it on real
+//! disks and sockets. The simulation tests use simulated ones.
 
 mod alarms;
 pub(super) mod apply;
@@ -20,6 +20,7 @@ mod members;
 mod missing_voters;
 mod pipeline;
 mod propose;
+mod quota;
 mod reads;
 mod ready;
 pub mod snapshot_schedule;
@@ -40,14 +41,15 @@ use tracing::{debug, error, info, warn};
 
 use oxetcd_base::cluster::MemberId;
 use oxetcd_store::mvcc::{Revision, WatchIndex};
-use oxetcd_store::{ClusterTime, CommandId, Store, WallTime};
+use oxetcd_store::{ClusterTime, CommandId, WallTime};
 
 use super::adapter::convert;
 use super::adapter::message_check::{self, InvalidMessage, LocalLogState};
 use super::adapter::raft_log::RaftLog;
 use super::applied_state::{AppliedState, RaftStatus, Role};
 use super::error::StartError;
-use super::input::{DriverRequest, InputSender, WatchTask};
+use super::executor::ExecutedEntry;
+use super::input::{DriverRequest, InputSender, LoadStore, WatchTask};
 use super::message::{Body, Message, RaftKind};
 use super::metrics::Metrics;
 use super::pending::lease_queries::PendingLeaseQueries;
@@ -83,6 +85,7 @@ pub struct Core {
     pending_readies: PendingReadies,
     disk: disk::DiskWatch,
     alarms: alarms::OwnAlarms,
+    floor: quota::Floor,
     known_entries: lost_entries::KnownEntries,
     snapshots: SnapshotSchedule,
     hashes: Hashes,
@@ -99,8 +102,8 @@ pub struct Core {
     /// Queued messages for peers. The next [`Work`] sends them, along with any new messages from
     /// the raft crate.
     outgoing: Vec<Message>,
-    /// A snapshot from the leader and its decoded store, held until the next `Ready` installs them.
-    received: Option<(SnapshotMeta, Store)>,
+    /// A snapshot from the leader that the raft crate has not seen yet.
+    received: Option<(Message, LoadStore)>,
     /// The snapshot being installed, as (number of its Raft `Ready` batch, its Raft index). The
     /// snapshot counts as applied once that batch is on disk.
     installing: Option<(u64, u64)>,
@@ -132,6 +135,8 @@ pub struct Core {
     /// The sequence number of the Raft `Ready` batch whose WAL write makes the last membership
     /// change durable.
     membership_ready: Option<u64>,
+    /// Whether a membership change has become durable, and its removals are not announced yet.
+    has_durable_membership: bool,
     /// The IDs of all removed members, waiting to be passed to the driver in the next [`Work`].
     /// `None` if there is no update.
     removed_ids: Option<Vec<MemberId>>,
@@ -197,6 +202,7 @@ impl Core {
             pending_readies: PendingReadies::default(),
             disk: disk::DiskWatch::new(hard_state.commit),
             alarms: alarms::OwnAlarms::default(),
+            floor: quota::Floor::default(),
             known_entries: lost_entries::KnownEntries::default(),
             snapshots: SnapshotSchedule::new(&settings, applied_index, store_bytes),
             hashes: Hashes::default(),
@@ -217,6 +223,7 @@ impl Core {
             full_quorum: missing_voters::FullQuorum::default(),
             has_new_address: false,
             membership_ready: None,
+            has_durable_membership: false,
             removed_ids: Some(removed_ids),
             removed: false,
             removal_reports: BTreeSet::new(),
@@ -230,13 +237,14 @@ impl Core {
                 watches,
                 applied_index,
                 configuration,
-                settings.hash_every,
+                &settings,
                 raft.raft.raft_log.committed,
             ),
             raft,
             settings,
         };
 
+        core.maintain_quota();
         if is_end_incomplete {
             core.abstain_for_now(now);
         }
@@ -336,6 +344,10 @@ impl Core {
                     return;
                 }
 
+                // A heartbeat's commit index ends at this member's log, but an append has the leader's.
+                if raft.kind == RaftKind::Append && raft.term >= self.term() {
+                    self.floor.record_commit(raft.commit);
+                }
                 if raft.kind == RaftKind::Heartbeat && raft.term >= self.term() {
                     self.metrics.set_quorum_lost(raft.reject, now);
                 }
@@ -382,22 +394,15 @@ impl Core {
         }
     }
 
-    /// Handles a snapshot from the leader after its file was synced to the local disk. `store` is the decoded snapshot.
-    pub fn snapshot_received(&mut self, message: Message, store: Store, now: Duration) {
-        if let Body::Raft(raft) = &message.body
-            && raft.kind == RaftKind::Snapshot
-            && let Some(meta) = &raft.snapshot
-        {
-            let meta = meta.clone();
-            self.step(message, now);
+    /// Handles a snapshot from the leader after its file was synced to the local disk. A later
+    /// [`Core::work`] calls `load`, if it installs the snapshot.
+    pub fn snapshot_received(&mut self, message: Message, load: LoadStore) {
+        self.received = Some((message, load));
+    }
 
-            // Keep the decoded store only if Raft has accepted this snapshot. A stale snapshot that
-            // arrives late must not overwrite a newer store in `self.received`.
-            let pending = self.raft.raft.raft_log.unstable_snapshot().as_ref();
-            if pending.is_some_and(|snapshot| snapshot.get_metadata().index == meta.index) {
-                self.received = Some((meta, store));
-            }
-        }
+    /// Handles the result of [`Work::entry`].
+    pub fn entry_executed(&mut self, executed: Box<ExecutedEntry>) {
+        self.applier.record_executed(executed);
     }
 
     /// Records that all WAL writes up to the sequence number `number` are on disk, and queues the
@@ -417,10 +422,7 @@ impl Core {
 
             if self.membership_ready.is_some_and(|ready| ready <= reached) {
                 self.membership_ready = None;
-                self.removed_ids = Some(
-                    self.applier
-                        .with_store(|store| store.removed_ids().collect()),
-                );
+                self.has_durable_membership = true;
             }
         }
     }
@@ -443,6 +445,7 @@ impl Core {
         self.tick_raft(now);
         self.watch_disk(now);
         self.report_missing_entries(now);
+        self.maintain_quota();
         self.maintain_alarms(now);
 
         let expired = self.writes.expire(now, self.raft_status.disk);

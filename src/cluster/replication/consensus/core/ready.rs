@@ -11,6 +11,7 @@ use oxetcd_base::cluster::MemberId;
 use super::{Core, WalWrite, Work};
 use crate::consensus::adapter::convert;
 use crate::consensus::core::snapshot_schedule::{SnapshotJob, total_bytes};
+use crate::consensus::input::LoadStore;
 use crate::consensus::message::{Body, Message, RaftKind};
 use crate::consensus::pending::ready::PendingReady;
 use crate::consensus::shared::Shared;
@@ -21,6 +22,8 @@ impl Core {
     /// repeatedly until it returns `None`, and pass no input to the core between those calls.
     pub fn work(&mut self, now: Duration) -> Option<Work> {
         self.deliver();
+        self.list_removals();
+        let load = self.step_snapshot(now);
         self.follow_leader(now);
         self.forward_new(now);
         self.propose_change(now);
@@ -31,7 +34,9 @@ impl Core {
 
         let mut work = Work::default();
         if self.raft.has_ready() {
-            self.handle_ready(&mut work, now);
+            self.handle_ready(&mut work, load, now);
+        } else if self.applier.can_apply() {
+            self.apply(&mut work, now);
         } else if self.outgoing.is_empty()
             && self.removed_ids.is_none()
             && !self.has_new_address
@@ -70,7 +75,7 @@ impl Core {
     /// have changed what they watch.
     pub(in crate::consensus) fn wake_watches(&self, shared: &Shared) {
         let (revision, key_change) = self.applier.with_store(|store| {
-            self.applier.watches.advance(store);
+            self.applier.executor.watches.advance(store);
             (store.records().revision(), store.last_key_change_id())
         });
         send_if_new(&shared.records_revision, revision);
@@ -83,9 +88,34 @@ impl Core {
         send_if_new(&shared.leadership, (status.term, status.leader));
     }
 
+    /// Prepares the IDs of the removed members for the next [`Work`], once the last membership
+    /// change is both durable and applied.
+    fn list_removals(&mut self) {
+        let is_settled = self.membership_ready.is_none() && !self.applier.is_behind();
+        if is_settled && std::mem::take(&mut self.has_durable_membership) {
+            let removed = self
+                .applier
+                .with_store(|store| store.removed_ids().collect());
+            self.removed_ids = Some(removed);
+        }
+    }
+
+    /// Passes a received snapshot to the raft crate, and returns its loader for the next `Ready`.
+    ///
+    /// The snapshot waits for the background jobs, because their clones would keep the old store in memory.
+    fn step_snapshot(&mut self, now: Duration) -> Option<LoadStore> {
+        if self.snapshots.is_running() || self.applier.is_behind() {
+            return None;
+        }
+
+        let (message, load) = self.received.take()?;
+        self.step(message, now);
+        Some(load)
+    }
+
     /// Takes the raft crate's next `Ready`, adds its disk writes and messages to `work`, and
     /// applies its committed entries.
-    fn handle_ready(&mut self, work: &mut Work, now: Duration) {
+    fn handle_ready(&mut self, work: &mut Work, load: Option<LoadStore>, now: Duration) {
         let mut ready = self.raft.ready();
         let number = ready.number();
         let mut batch = Batch::default();
@@ -100,7 +130,8 @@ impl Core {
         if ready.snapshot().get_metadata().index != 0 {
             let meta = convert::from_raft_metadata(ready.snapshot().get_metadata());
             self.installing = Some((number, meta.index));
-            self.install(&meta, now);
+            let load = load.expect("every snapshot reaches raft through `step_snapshot`");
+            self.install(&meta, load, now);
             batch.reset = Some(meta);
             work.members = Some(self.members_with_current_urls());
         }
@@ -144,7 +175,8 @@ impl Core {
             self.persisted(0);
         }
 
-        self.apply(committed, work, now);
+        self.applier.add(committed);
+        self.apply(work, now);
         for state in reads {
             self.confirm_query(&state, now);
         }
@@ -161,23 +193,24 @@ impl Core {
     }
 
     /// Applies committed entries. The responses to their writes are buffered until [`Core::deliver`].
-    fn apply(&mut self, committed: Vec<eraftpb::Entry>, work: &mut Work, now: Duration) {
+    fn apply(&mut self, work: &mut Work, now: Duration) {
         self.raft_status.clock = self.clock;
         let known = self.raft.raft.raft_log.committed;
         self.metrics.committed.set(known);
-        if committed.is_empty() {
+        if !self.applier.can_apply() {
             self.applier.publish(self.raft_status);
             return;
         }
 
-        work.applied = committed.len();
         let outcome = self.applier.apply(
-            committed,
             &mut self.raft,
             &mut self.writes,
             &mut self.changes,
             self.raft_status,
         );
+        work.applied = outcome.entries;
+        work.entry = outcome.job;
+        work.replaced = outcome.replaced;
         self.raft.advance_apply_to(self.applier.applied_index());
         self.forget_entries();
 
@@ -215,25 +248,16 @@ impl Core {
     }
 
     /// Installs the leader's snapshot, which the raft crate has accepted.
-    fn install(&mut self, meta: &SnapshotMeta, now: Duration) {
-        let received = self
-            .received
-            .take_if(|(received, _)| received.index == meta.index);
-        let Some((_, store)) = received else {
-            // This is unreachable. Every snapshot reaches the raft crate through
-            // `snapshot_received`, which also saves the decoded store in `self.received`.
-            panic!(
-                "raft accepted the snapshot {} before it was received",
-                meta.index
-            );
-        };
-
-        info!(index = meta.index, "installed a snapshot from the leader");
-        self.clock.follow(meta.term, store.clock(), now);
-        self.clock.advance_to(store.clock(), now);
+    fn install(&mut self, meta: &SnapshotMeta, load: LoadStore, now: Duration) {
         self.raft.mut_store().reset(meta.clone());
-        self.snapshots.record_installed(meta, total_bytes(&store));
-        self.applier.install(meta, store);
+        self.applier.install(meta, load);
+        info!(index = meta.index, "installed a snapshot from the leader");
+
+        let (written, store_bytes) =
+            (self.applier).with_store(|store| (store.clock(), total_bytes(store)));
+        self.clock.follow(meta.term, written, now);
+        self.clock.advance_to(written, now);
+        self.snapshots.record_installed(meta, store_bytes);
     }
 
     /// Splits messages into those to send at once, and those to send after the `Ready` is on disk.

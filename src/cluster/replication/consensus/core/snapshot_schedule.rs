@@ -296,6 +296,11 @@ impl SnapshotSchedule {
         self.respond(meta.index, true);
     }
 
+    /// Returns whether a snapshot is being written.
+    pub(crate) fn is_running(&self) -> bool {
+        self.running
+    }
+
     /// Returns whether a durable snapshot still has to be recorded in the write-ahead log.
     pub(crate) fn has_note(&self) -> bool {
         self.unrecorded_snapshot.is_some()

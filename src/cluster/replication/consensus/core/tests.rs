@@ -1,6 +1,7 @@
 //! The order of a core's work, in small clusters whose disks and links take no time. `tests/simulation` has the faults.
 
 mod lease_simulation;
+mod memory;
 
 use std::time::Instant;
 
@@ -10,7 +11,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use oxetcd_base::access::Principal;
 use oxetcd_base::cluster::{ClusterId, JoinRequest, Member, Permit, PublicKey, Refusal};
 use oxetcd_store::mvcc::{self, Op, Operation, Put, Txn};
-use oxetcd_store::{ClusterTime, Command, Content, HistoryLimits, Interest, Path, codec};
+use oxetcd_store::{ClusterTime, Command, Content, HistoryLimits, Interest, Path, Store, codec};
 
 use super::*;
 use crate::consensus::input::Write;
@@ -432,7 +433,7 @@ fn a_write_that_a_snapshot_has_skipped_ends_at_its_next_retry() {
     let store = cluster.cores[0].applier.with_store(Store::clone);
     let follower = &mut cluster.cores[1];
     let meta = follower.raft.store().snapshot_meta().clone();
-    follower.applier.install(&meta, store);
+    follower.applier.install(&meta, Box::new(|| Ok(store)));
     follower.forward_retries(2 * NOW);
     assert!(matches!(result.try_recv(), Ok(Err(Refused::Unanswered))));
 }

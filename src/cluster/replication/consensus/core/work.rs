@@ -2,8 +2,10 @@
 //! to the driver.
 
 use oxetcd_base::cluster::{Member, MemberId};
+use oxetcd_store::Store;
 
 use crate::consensus::core::snapshot_schedule::SnapshotJob;
+use crate::consensus::executor::EntryJob;
 use crate::consensus::message::Message;
 use crate::wal::{Batch, Entry, HardState, SnapshotMeta};
 
@@ -30,6 +32,10 @@ pub struct Work {
     pub write: Option<WalWrite>,
     /// A snapshot to encode and write on a background thread.
     pub snapshot: Option<SnapshotJob>,
+    /// A long entry to execute on a background thread. No later entry is applied until it is done.
+    pub entry: Option<Box<EntryJob>>,
+    /// The store from before a long entry. Dropping it can take long too.
+    pub replaced: Option<Box<Store>>,
     /// The number of log entries applied by the `Core::work` call that returned this value.
     pub applied: usize,
     /// The members with their current peer URLs. `None` if the list is unchanged.

@@ -221,9 +221,8 @@ impl<O: Outbox> Driver<O> {
                 }
             }
             DriverInput::Message(message, _permit) => self.core.step(message, now),
-            DriverInput::Snapshot(message, store) => {
-                self.core.snapshot_received(message, *store, now)
-            }
+            DriverInput::Snapshot(message, load) => self.core.snapshot_received(message, load),
+            DriverInput::EntryExecuted(executed) => self.core.entry_executed(executed),
 
             DriverInput::Persisted(number) => {
                 while self
@@ -277,6 +276,8 @@ impl<O: Outbox> Driver<O> {
                 messages,
                 write,
                 snapshot,
+                entry,
+                replaced,
                 members,
                 removed_ids,
             } = work;
@@ -312,6 +313,16 @@ impl<O: Outbox> Driver<O> {
             }
             if let Some(job) = snapshot {
                 self.spawn_snapshot(job);
+            }
+            if let Some(store) = replaced {
+                tokio::task::spawn_blocking(move || drop(store));
+            }
+            if let Some(job) = entry {
+                let reports = self.reports.clone();
+                tokio::task::spawn_blocking(move || {
+                    // Ignore the error, because a stopped driver needs no report.
+                    let _ = reports.send(DriverInput::EntryExecuted(job.run()));
+                });
             }
 
             if let Some(applying) = applying {

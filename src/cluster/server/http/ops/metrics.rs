@@ -134,8 +134,6 @@ fn sample_raft(sample: &mut Sample, api: &ApiState, view: &AppliedState) {
     }
     let timeout = api.policy.metrics.election_timeout.as_secs_f64();
     sample.set_fraction("oxetcd_election_timeout_seconds", timeout);
-    let quota = api.policy.metrics.quota_bytes;
-    sample.set("etcd_server_quota_backend_bytes", quota.unwrap_or(0));
 }
 
 fn sample_store(sample: &mut Sample, view: &AppliedState) {
@@ -148,6 +146,14 @@ fn sample_store(sample: &mut Sample, view: &AppliedState) {
     sample.set("oxetcd_store_index", store.index());
     sample.set("oxetcd_store_keys", size.keys as u64);
     sample.set("oxetcd_store_size_bytes", size.bytes as u64);
+    sample.set(
+        "oxetcd_store_overhead_bytes",
+        view.metrics.overhead_bytes.get(),
+    );
+    sample.set(
+        "etcd_server_quota_backend_bytes",
+        view.metrics.quota_bytes.get(),
+    );
     sample.set("oxetcd_store_expired_total", store.counters().expire_count);
     let deadline = store.next_deadline();
     let lag = deadline.map_or(Duration::ZERO, |deadline| view.now().since(deadline));

@@ -46,8 +46,6 @@ pub struct ServerMetrics {
     pub certificates: Vec<(&'static str, Acceptor)>,
     /// Time without a heartbeat before an election.
     pub election_timeout: Duration,
-    /// The length of all keys and values above which writes are refused, in bytes; none for no limit.
-    pub quota_bytes: Option<u64>,
     /// The data directory.
     pub data_dir: PathBuf,
     /// Whether its files are outside the folder `member`, where the scripts for etcd expect them.

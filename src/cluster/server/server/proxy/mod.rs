@@ -20,8 +20,8 @@ use oxetcd_fleet::report::Role;
 use oxetcd_lifecycle::bootstrap;
 use oxetcd_replication::transport::timeouts;
 use oxetcd_system::config::{Listen, MemberConfig, ProxyMode};
-use oxetcd_system::host::Failure;
 use oxetcd_system::host::systemd::{self, Sockets};
+use oxetcd_system::host::{Failure, memory_limit};
 use oxetcd_system::limits;
 
 use super::exposure::warn_of_public_ports;
@@ -59,7 +59,8 @@ impl Proxy {
         timeouts::configure(config.election_timeout);
         let tls = Tls::open(&config)?;
 
-        let budget = limits::client_port(&config.client_limits, limits::raise_open_files() / 2);
+        let client_limits = config.client_limits.within(memory_limit::read());
+        let budget = limits::client_port(&client_limits, limits::raise_open_files() / 2);
         let protocols = Protocols {
             tls: tls.client.clone(),
             ..Protocols::default()

@@ -74,10 +74,11 @@ ETCD_OPTIONS = [
         "Maximum length of a value, in bytes; at most 31457280."),
     MaxRequestBytes = value(&["max-request-bytes"], &["ETCD_MAX_REQUEST_BYTES"], "BYTES", Some("268435456"), Client,
         "Maximum total size of the requests that are being received, in bytes; one address may use half of it. Requests up \
-         to 64 KiB (v3: 1 KiB) are not counted. With the URL options of etcd 3, it limits one v3 request instead, as in etcd."),
+         to 64 KiB (v3: 1 KiB) are not counted. With the URL options of etcd 3, it limits one v3 request instead, as in etcd. \
+         The total is at most a sixteenth of the memory."),
     MaxLongResponses = value(&["max-long-responses"], &["ETCD_MAX_LONG_RESPONSES"], "COUNT", Some("1024"), Client,
         "Maximum number of responses above 64 KiB that are being sent; one address may use half of them. A v3 response \
-         counts as one for each MiB of its size."),
+         counts as one for each MiB of its size. The number is at most one for each 4 MiB of memory."),
     CertFile = value(&["cert-file"], &["ETCD_CERT_FILE"], "FILE", None, Client,
         "Server certificate of the client port, followed by its chain (PEM). Enables TLS."),
     KeyFile = value(&["key-file"], &["ETCD_KEY_FILE"], "FILE", None, Client,
@@ -148,7 +149,7 @@ ETCD_OPTIONS = [
         "Maximum size of the history in memory, in bytes."),
     QuotaBackendBytes = value(&["quota-backend-bytes"], &["ETCD_QUOTA_BACKEND_BYTES"], "BYTES", Some("2147483648"), Store,
         "Maximum total size of the keys and values, in bytes (negative = unlimited). Above it, writes that add data are \
-         refused (alarm NOSPACE). Use the same value on all members."),
+         refused (alarm NOSPACE). A member lowers it to what its memory holds. Use the same value on all members."),
     Verbose = switch(&["v"], &["ETCD_VERBOSE"], Some("false"), Output,
         "Log debug messages."),
     VeryVerbose = switch(&["vv"], &["ETCD_VERY_VERBOSE"], Some("false"), Output,

@@ -25,6 +25,19 @@ pub struct ClientLimits {
     pub long_responses: usize,
 }
 
+impl ClientLimits {
+    /// Lowers the limits on buffered requests and responses to what `memory` bytes allow. The defaults fit into 4 GiB.
+    pub fn within(&self, memory: Option<u64>) -> Self {
+        let memory = memory.and_then(|bytes| usize::try_from(bytes).ok());
+        let memory = memory.unwrap_or(usize::MAX);
+        Self {
+            request_bytes: self.request_bytes.min(memory / 16),
+            long_responses: self.long_responses.min(memory / (4 << 20)),
+            ..*self
+        }
+    }
+}
+
 impl Merged {
     /// Validate the limits for clients.
     pub(crate) fn client_limits(&self) -> Result<ClientLimits, ConfigError> {

@@ -83,8 +83,6 @@ pub struct V3Limits {
     pub txn_ops: usize,
     /// Maximum number of learners that operators may have added at a time.
     pub learners: u64,
-    /// The quota that `Status` reports, in bytes; none for no limit.
-    pub quota_bytes: Option<u64>,
     /// The interval of `progress_notify`.
     pub progress_interval: Duration,
     /// The time for which an unused token lasts; none for the default.
@@ -97,7 +95,6 @@ impl Default for V3Limits {
             request_bytes: 3 << 19,
             txn_ops: 128,
             learners: LEARNERS_DEFAULT,
-            quota_bytes: None,
             progress_interval: Duration::from_secs(600),
             token_ttl: None,
         }

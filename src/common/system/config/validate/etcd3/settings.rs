@@ -56,7 +56,6 @@ impl Translation {
             learners: layer
                 .get_etcd("max-learners", values::parse_count)?
                 .unwrap_or(default.learners),
-            quota_bytes: config.quota_bytes,
             progress_interval: progress.map_or(default.progress_interval, |interval| {
                 interval.max(PROGRESS_INTERVAL_MIN)
             }),

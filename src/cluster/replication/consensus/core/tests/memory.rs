@@ -1,0 +1,219 @@
+//! Large stores: long entries, received snapshots, and the quota that the memory allows.
+
+use oxetcd_base::access::ranges::KeyRange;
+use oxetcd_store::mvcc::{Delete, KeyValue, OpResult, Range};
+use oxetcd_store::{Alarm, Stamped};
+
+use super::*;
+use crate::consensus::message::RaftMessage;
+
+fn submit(core: &mut Core, operation: &Operation) {
+    let permit = Arc::new(Semaphore::new(1)).try_acquire_owned();
+    let write = Write::new(
+        mvcc::encode(&Principal::Root, operation),
+        Responder::V3(oneshot::channel().0),
+        permit.expect("a permit"),
+    );
+    core.accept(DriverRequest::Write(write), NOW);
+}
+
+fn delete_all() -> Operation {
+    Operation::Kv(Op::Delete(Delete {
+        range: KeyRange::prefix(b""),
+        prev_kv: false,
+    }))
+}
+
+fn read_all(core: &Core) -> Vec<Arc<KeyValue>> {
+    let all = Op::Range(Range {
+        range: KeyRange::prefix(b""),
+        ..Range::default()
+    });
+    let read = |store: &Store| store.read_v3(&Principal::Root, &all);
+    let Ok(OpResult::Range(view)) = core.applier.with_store(read) else {
+        panic!("no range");
+    };
+    view.read().kvs
+}
+
+/// Returns a store that lists the members 1 to `size`, and has `keys` small v2 keys.
+fn store_with(size: u8, keys: usize) -> Store {
+    let members = (1..=size).map(|number| {
+        Command::PutMember(Member {
+            id: MemberId::new(number.into()).expect("not zero"),
+            key: PublicKey::new([number; 32]),
+            name: format!("m{number}"),
+            client_url: String::new(),
+            peer_url: String::new(),
+        })
+    });
+    let keys = (0..keys).map(|number| Command::Set {
+        path: Path::parse(&format!("/{number:04}")).expect("a key"),
+        content: Content::Value("value".into()),
+        ttl: None,
+    });
+
+    let limits = HistoryLimits {
+        events: 0,
+        bytes: 0,
+    };
+    let mut store = Store::new(limits).at_latest_version();
+    for command in members.chain(keys) {
+        let (stamp, id) = (ClusterTime::ZERO, None);
+        let applied = store.apply(&Stamped { stamp, id, command }, &mut Vec::new());
+        applied.expect("a valid command");
+    }
+    store
+}
+
+/// Lets every member check its quota, and returns whether the alarm stops writes.
+fn has_alarm(cluster: &mut Cluster) -> bool {
+    for _ in 0..2 {
+        cluster.cores[0].raft.ping();
+        cluster.run(u64::MAX);
+        for core in &mut cluster.cores {
+            core.maintain_quota();
+            core.maintain_alarms(NOW);
+        }
+        cluster.run(u64::MAX);
+    }
+    cluster.cores[0].applier.with_store(Store::write_stop) == Some(Alarm::Quota)
+}
+
+fn set_capacity(core: &mut Core, bytes: u64) {
+    core.settings.store_bytes_max = Some(2 << 30);
+    core.settings.capacity = Some(bytes);
+}
+
+#[test]
+fn the_leader_keeps_leading_while_a_long_entry_is_applied() {
+    let mut cluster = Cluster::new(3);
+    overwrite(&mut cluster.cores[0], 3, 0);
+    cluster.run(3);
+    let start = cluster.cores[0].applied_index();
+    cluster.cores[0].applier.long_entry_keys = 2;
+
+    submit(&mut cluster.cores[0], &delete_all());
+    cluster.run_once(0, 3);
+    cluster.run_once(1, 3);
+    let leader = &mut cluster.cores[0];
+    let works = Vec::from_iter(std::iter::from_fn(|| leader.work(NOW)));
+    let job = works.into_iter().find_map(|work| work.entry);
+    let job = job.expect("the deletion is long");
+
+    // A later write is committed, and heartbeats are sent, but readers see neither entry.
+    let mut later = write(leader);
+    cluster.run(3);
+    let leader = &mut cluster.cores[0];
+    leader.tick(NOW);
+    let is_heartbeat = |message: &&Message| matches!(&message.body, Body::Raft(raft) if raft.kind == RaftKind::Heartbeat);
+    let messages = finish_work(leader);
+    let heartbeats = messages.iter().filter(is_heartbeat);
+    let reached = BTreeSet::from_iter(heartbeats.map(|message| message.to.get()));
+    assert_eq!(reached, [2, 3].into());
+    assert_eq!(leader.raft.raft.raft_log.committed, start + 2);
+    assert_eq!((leader.applied_index(), read_all(leader).len()), (start, 3));
+    assert!(later.try_recv().is_err());
+
+    leader.entry_executed(job.run());
+    cluster.deliver(messages, 3);
+    cluster.run(3);
+    assert!(matches!(later.try_recv(), Ok(Ok(_))));
+    let hash = cluster.cores[1].applier.with_store(Store::hash);
+    for core in &cluster.cores {
+        assert_eq!((core.applied_index(), read_all(core).len()), (start + 2, 0));
+        assert_eq!(core.applier.with_store(Store::hash), hash);
+    }
+}
+
+#[test]
+fn the_old_store_is_freed_before_a_snapshot_is_loaded() {
+    let mut cluster = Cluster::new(3);
+    overwrite(&mut cluster.cores[0], 1, 0);
+    cluster.run(3);
+    cluster.cores[0].raft.ping();
+    cluster.run(3);
+    let from = cluster.cores[0].settings.member;
+    let follower = &mut cluster.cores[1];
+    let old_key = Arc::downgrade(&read_all(follower)[0]);
+
+    // The member is writing a snapshot of its own, from a clone of the old store.
+    follower.snapshots.request();
+    let own = follower.work(NOW).and_then(|work| work.snapshot);
+    let own = own.expect("a requested snapshot");
+    let meta = SnapshotMeta {
+        index: 100,
+        ..own.meta.clone()
+    };
+    let message = Message {
+        from,
+        to: follower.settings.member,
+        body: Body::Raft(RaftMessage {
+            snapshot: Some(meta),
+            ..RaftMessage::new(RaftKind::Snapshot, follower.term(), 0)
+        }),
+    };
+    let load = move || {
+        assert_eq!(old_key.strong_count(), 0);
+        Ok(store_with(3, 0))
+    };
+    follower.snapshot_received(message, Box::new(load));
+    finish_work(follower);
+    assert_eq!(follower.applied_index(), own.meta.index);
+
+    drop(own.store);
+    follower.snapshot_written(own.meta, Some(1));
+    finish_work(follower);
+    assert_eq!(follower.applied_index(), 100);
+}
+
+#[test]
+fn the_smallest_member_limits_the_quota_and_counts_the_overhead_of_v2_keys() {
+    // The keys count as 10 kB, and need 256 kB more.
+    let mut cluster = Cluster::with_store(3, &store_with(3, 1000));
+    set_capacity(&mut cluster.cores[0], 2 << 30);
+    set_capacity(&mut cluster.cores[2], 300_000);
+    assert!(!has_alarm(&mut cluster));
+
+    overwrite(&mut cluster.cores[0], 1, 40_000);
+    assert!(has_alarm(&mut cluster));
+    submit(&mut cluster.cores[0], &delete_all());
+    assert!(!has_alarm(&mut cluster));
+}
+
+#[test]
+fn a_store_that_is_too_large_at_the_start_gets_headroom_once() {
+    let start = |store: &Store| {
+        let mut cluster = Cluster::with_store(1, store);
+        set_capacity(&mut cluster.cores[0], 100_000);
+        cluster
+    };
+    let mut cluster = start(&store_with(1, 1000));
+    assert!(!has_alarm(&mut cluster));
+    overwrite(&mut cluster.cores[0], 1, 10_000);
+    assert!(!has_alarm(&mut cluster));
+    overwrite(&mut cluster.cores[0], 2, 10_000);
+    assert!(has_alarm(&mut cluster));
+
+    let full = cluster.cores[0].applier.with_store(Store::clone);
+    let mut restarted = start(&full);
+    restarted.cores[0].writes = PendingWrites::new(&Settings {
+        boot: 2,
+        ..cluster.cores[0].settings.clone()
+    });
+    assert!(has_alarm(&mut restarted));
+}
+
+#[test]
+fn tombstones_that_no_compaction_can_free_do_not_keep_the_alarm() {
+    let mut cluster = Cluster::with_store(1, &store_with(1, 0));
+    cluster.cores[0].keep_history(true);
+    cluster.cores[0].settings.store_bytes_max = Some(25_000);
+    overwrite(&mut cluster.cores[0], 100, 0);
+    assert!(has_alarm(&mut cluster));
+
+    submit(&mut cluster.cores[0], &delete_all());
+    assert!(has_alarm(&mut cluster));
+    submit(&mut cluster.cores[0], &Operation::Compact(3));
+    assert!(!has_alarm(&mut cluster));
+}

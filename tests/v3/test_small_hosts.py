@@ -1,0 +1,173 @@
+"""Members with default options survive a full store in little memory, and catch up on a small disk."""
+
+import contextlib
+import itertools
+import json
+import os
+import shutil
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from fixture.cgroups import MemoryCgroup
+from fixture.gateway import Gateway, Refused, encode, get_revision, to_range
+from fixture.members import Cluster
+from fixture.memory import read_peak
+from fixture.processes import Processes, run, wait_for
+
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root, for cgroups and mounts")
+
+MIB = 1 << 20
+# The manual's rule: a member needs 96 MiB and twice its quota.
+QUOTA = 48 * MIB
+MEMORY = 96 * MIB + 2 * QUOTA
+BATCH = 128
+READERS = 64
+
+
+@pytest.fixture
+def start_confined(programs, folder):
+    """A function that starts a cluster whose members each have a cgroup with `MEMORY` bytes."""
+    with contextlib.ExitStack() as stack:
+
+        def start(size):
+            cgroups = [stack.enter_context(MemoryCgroup(MEMORY)) for _ in range(size)]
+            cluster = Cluster(programs / "etcd", stack.enter_context(Processes(folder)), size)
+            for member, cgroup in zip(cluster.members, cgroups):
+                member.wrapper = cgroup.wrapper
+            return stack.enter_context(cluster)
+
+        yield start
+
+
+@contextlib.contextmanager
+def reading(cluster):
+    """Let clients read a key that always exists. A member may fail to answer, but it must not miss the key."""
+    done = threading.Event()
+
+    def read(member):
+        while not done.wait(0.2):
+            found = member.gateway.try_call("kv/range", {"key": encode("kept"), "serializable": True})
+            assert found is None or "kvs" in found
+
+    with ThreadPoolExecutor(READERS) as pool:
+        readers = [pool.submit(read, member) for member in itertools.islice(itertools.cycle(cluster.members), READERS)]
+        try:
+            yield
+        finally:
+            done.set()
+        for reader in readers:
+            reader.result()
+
+
+def put_batch(member, number, value):
+    puts = [{"request_put": {"key": encode(f"k/{number:05}{item:03}"), "value": encode(value)}} for item in range(BATCH)]
+    member.gateway.call("kv/txn", {"success": puts})
+
+
+def read_status(member, field):
+    return int(member.gateway.call("maintenance/status")[field])
+
+
+def assert_survival(cluster, step):
+    cluster.store_hashes()
+    print(f"peaks after {step}, in MiB:", [read_peak(member) // MIB for member in cluster.members])
+
+
+@pytest.mark.parametrize("value_bytes", [20, 4000])
+def test_a_full_store_is_received_saved_deleted_compacted_and_loaded(start_confined, programs, folder, value_bytes):
+    cluster = start_confined(size=3)
+    leader, follower, value = cluster.leader(), cluster.follower(), "v" * value_bytes
+    assert 0.99 * QUOTA < read_status(leader, "dbSizeQuota") <= QUOTA
+    term = read_status(leader, "raftTerm")
+    leader.gateway.put("kept", "value")
+
+    batches = itertools.count()
+    for number in itertools.islice(batches, int(0.9 * QUOTA / (BATCH * (10 + value_bytes + 256)))):
+        put_batch(leader, number, value)
+    assert_survival(cluster, "filling")
+
+    # After a snapshot, the leader keeps 16 MiB of its log.
+    follower.kill()
+    for _ in range(18):
+        leader.gateway.put("large", "v" * MIB)
+    leader.gateway.call("maintenance/defragment")
+    snapshots = follower.read_log().count("installed a snapshot")
+    with reading(cluster):
+        follower.start()
+        wait_for(lambda: follower.read_log().count("installed a snapshot") > snapshots, "the snapshot is installed")
+        assert_survival(cluster, "the snapshot")
+
+    with pytest.raises(Refused, match="space exceeded"):
+        for number in batches:
+            put_batch(leader, number, value)
+
+    with reading(cluster):
+        run(programs / "etcdctl", "-C", leader.client_url, "snapshot", "save", folder / "backup.snap")
+        assert_survival(cluster, "the backup")
+        revision = get_revision(leader.gateway.call("kv/deleterange", to_range("k/")))
+        assert_survival(cluster, "the deletion")
+        leader.gateway.call("kv/compaction", {"revision": revision, "physical": True})
+        assert_survival(cluster, "the compaction")
+    assert read_status(leader, "raftTerm") == term
+
+    for member in cluster.members:
+        member.kill()
+    restore = ["snapshot", "restore", folder / "backup.snap", "--data-dir", folder / "restored"]
+    run(*leader.wrapper, programs / "etcdctl", *restore)
+
+    for member in cluster.members:
+        member.start()
+    cluster.wait_until_serving()
+    wait_for(lambda: leader.gateway.try_call("kv/put", {"key": encode("again")}), "the alarm ends")
+    assert leader.gateway.list("k/") == {}
+    assert_survival(cluster, "the restart")
+    assert len(set(cluster.store_hashes())) == 1
+
+
+def test_small_v2_keys_raise_the_alarm_before_they_exhaust_the_memory(start_confined):
+    cluster = start_confined(size=1)
+    member = cluster.members[0]
+
+    def set_batch(number):
+        sets = [{"action": "set", "key": f"/k/{number:05}{item:03}", "value": "v"} for item in range(BATCH)]
+        body, headers = json.dumps({"then": sets}), {"Content-Type": "application/json"}
+        with Gateway(member.client_port).send("POST", "/v2/txn", body, headers) as stream:
+            stream.read()
+
+    with pytest.raises(Refused, match="NOSPACE"):
+        for number in itertools.count():
+            set_batch(number)
+    assert_survival(cluster, f"{number * BATCH} keys")
+
+    assert member.request("DELETE", "/v2/keys/k?recursive=true", timeout=60)[0] == 200
+    wait_for(lambda: member.request("PUT", "/v2/keys/again", {"value": "v"})[0] == 201, "the alarm ends")
+    assert_survival(cluster, "the deletion")
+
+
+def test_a_member_without_space_drops_what_its_snapshot_covers(programs, folder):
+    disk = folder / "disk"
+    disk.mkdir()
+    with contextlib.ExitStack() as stack:
+        run("mount", "-t", "tmpfs", "-o", "size=64m", "tmpfs", disk)
+        stack.callback(run, "umount", "--lazy", disk)
+        cluster = Cluster(programs / "etcd", stack.enter_context(Processes(folder)), options=["-watch-history", "1"])
+        leader, _, small = cluster.members
+        small.directory = disk / "data"
+        stack.enter_context(cluster)
+
+        def put(key, length):
+            assert leader.request("PUT", f"/v2/keys/{key}", {"value": "v" * length}, timeout=60)[0] < 300
+
+        # Fill one segment of 16 MiB, and less than half of the second, so that the third is not complete yet.
+        for _ in range(47):
+            put("overwritten", 500_000)
+        cluster.store_hashes()
+        (disk / "ballast").write_bytes(bytes(shutil.disk_usage(disk).free - MIB))
+
+        # This entry needs the third segment, for which only the first can make room.
+        put("large", 10 * MIB)
+        wait_for(lambda: small.request("GET", "/v2/keys/large")[0] == 200, "the member catches up")
+        assert "the disk is full" in small.read_log()
+        assert len(set(cluster.store_hashes())) == 1

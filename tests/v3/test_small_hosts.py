@@ -62,7 +62,8 @@ def reading(cluster):
 
 
 def put_batch(member, number, value):
-    puts = [{"request_put": {"key": encode(f"k/{number:05}{item:03}"), "value": encode(value)}} for item in range(BATCH)]
+    keys = [f"k/{number:05}{item:03}" for item in range(BATCH)]
+    puts = [{"request_put": {"key": encode(key), "value": encode(value)}} for key in keys]
     member.gateway.call("kv/txn", {"success": puts})
 
 

@@ -24,6 +24,10 @@ use crate::consensus::response::Response;
 use crate::consensus::settings::{APPLY_BYTES_MAX, Settings};
 use crate::wal::{Configuration, SnapshotMeta};
 
+/// The size of a store with its current keys counted twice, as a multiple of the member's capacity,
+/// above which a long entry gets no clone. A full store reaches 2, before and after a delete of every key.
+const CLONED_CAPACITIES_MAX: u64 = 3;
+
 /// The component that applies committed entries to the store. Nothing else writes to
 /// `AppliedState`.
 pub(crate) struct Applier {
@@ -34,6 +38,7 @@ pub(crate) struct Applier {
     applied_index: u64,
     hash_every: u64,
     pub(super) long_entry_keys: usize,
+    pub(super) capacity: Option<u64>,
     /// The committed entries that are not applied yet. They wait here while the first one is long.
     backlog: VecDeque<eraftpb::Entry>,
     background: Background,
@@ -87,6 +92,7 @@ impl Applier {
             applied_index,
             hash_every: settings.hash_every,
             long_entry_keys: settings.long_entry_keys,
+            capacity: settings.capacity,
             backlog: VecDeque::new(),
             background: Background::Idle,
             replayed_index,
@@ -163,7 +169,7 @@ impl Applier {
                     term: entry.term,
                 };
 
-                if store.is_long_entry(decoded, self.long_entry_keys) {
+                if store.is_long_entry(decoded, self.long_entry_keys) && self.can_clone(store) {
                     outcome.job = Some(Box::new(EntryJob {
                         executor: self.executor.fork(),
                         store: store.clone(),
@@ -209,6 +215,15 @@ impl Applier {
             self.subscriptions.notify_rules_changed();
         }
         outcome
+    }
+
+    /// Returns whether the memory allows executing a long entry on a clone. If not, the entry delays
+    /// the heartbeats, which is better than a member that dies at every start.
+    fn can_clone(&self, store: &Store) -> bool {
+        let size = store.size().bytes;
+        let current = size - store.keyspace().past_bytes();
+        let needed = (size + current) as u64 / CLONED_CAPACITIES_MAX;
+        self.capacity.is_none_or(|capacity| needed <= capacity)
     }
 
     pub(crate) fn publish(&mut self, raft_status: RaftStatus) {

@@ -127,6 +127,23 @@ fn the_leader_keeps_leading_while_a_long_entry_is_applied() {
 }
 
 #[test]
+fn a_store_far_beyond_the_memory_is_not_cloned_for_a_long_entry() {
+    // The three keys count as 771 bytes.
+    for (capacity, keys_left) in [(771, 3), (400, 0)] {
+        let core = &mut Cluster::new(1).cores[0];
+        overwrite(core, 3, 0);
+        finish_work(core);
+        core.applier.long_entry_keys = 2;
+        core.applier.capacity = Some(capacity);
+
+        // No background job runs here, so only an entry that needs none is applied.
+        submit(core, &delete_all());
+        finish_work(core);
+        assert_eq!(read_all(core).len(), keys_left);
+    }
+}
+
+#[test]
 fn the_old_store_is_freed_before_a_snapshot_is_loaded() {
     let mut cluster = Cluster::new(3);
     overwrite(&mut cluster.cores[0], 1, 0);

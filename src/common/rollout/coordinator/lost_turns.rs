@@ -8,8 +8,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use oxetcd_fleet::rollout::Group;
 use oxetcd_fleet::rollout::state::{FleetState, Halt, Participant, Rollout};
+use oxetcd_fleet::rollout::{Group, View};
 
 use super::backoff;
 use super::observations::Evidence;
@@ -100,17 +100,21 @@ pub(super) fn note_loss(state: &mut FleetState, evidence: &Evidence<'_>, host: &
 /// Returns whether the change that `holder` was applying must be blamed for the loss of that host.
 fn may_be_cause(rollout: &Rollout, holder: &Participant) -> bool {
     let view = &holder.attempt.view;
-    let changes_only_keys = !holder.is_edit(view) && holder.owed_restart().is_none();
+    let earlier = rollout.lost_turn.as_ref();
+    !has_spared_a_host(rollout, holder, view)
+        || earlier.is_some_and(|earlier| earlier.has_values_of(view))
+}
+
+/// Returns whether some host has survived all that `participant` would change by applying `view`.
+pub(super) fn has_spared_a_host(rollout: &Rollout, participant: &Participant, view: &View) -> bool {
+    let changes_only_keys = !participant.is_edit(view) && participant.owed_restart().is_none();
     let is_proven =
         rollout.is_known_good(view) || !view.has_replacement() && rollout.is_proven(view);
-    let has_passed = rollout.has_tried(holder, view) || changes_only_keys && is_proven;
-
-    let earlier = rollout.lost_turn.as_ref();
-    !has_passed || earlier.is_some_and(|earlier| earlier.has_values_of(view))
+    rollout.has_tried(participant, view) || changes_only_keys && is_proven
 }
 
 /// Records which hosts are voters and whether one is silent, and ends their wait once all of them are live.
-fn note_voters(state: &mut FleetState, evidence: &Evidence<'_>) {
+pub(super) fn note_voters(state: &mut FleetState, evidence: &Evidence<'_>) {
     // Leave unused records as they are, which keeps them out of snapshots.
     if !state.rollouts.is_empty() {
         // A member is removed before it is forgotten, and its turn is still that of a voter.
@@ -120,6 +124,10 @@ fn note_voters(state: &mut FleetState, evidence: &Evidence<'_>) {
             .filter(|voter| !evidence.observed.voters.contains(voter) && state.has_turn(voter));
         state.voters = BTreeSet::from_iter(evidence.observed.voters.iter().chain(holders).cloned());
         state.silent_voter = find_missing_voter(evidence, None);
+        state.live_worker = match state.silent_voter {
+            Some(_) => find_live_worker(evidence),
+            None => None,
+        };
     }
 
     if let Some(missing) = state.missing_voter.take() {
@@ -130,6 +138,13 @@ fn note_voters(state: &mut FleetState, evidence: &Evidence<'_>) {
         state.missing_voter =
             find_missing_voter(evidence, has_open_loss.then_some(missing.as_str()));
     }
+}
+
+fn find_live_worker(evidence: &Evidence<'_>) -> Option<String> {
+    let observed = evidence.observed;
+    let mut hosts = observed.hosts.keys();
+    let worker = hosts.find(|host| !observed.voters.contains(host) && !observed.is_missing(host));
+    worker.cloned()
 }
 
 /// Returns a voter that is not live. The `former` voter counts too if its removal has left two voters,

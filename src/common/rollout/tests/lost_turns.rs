@@ -291,6 +291,64 @@ fn a_voter_does_not_pass_a_waiting_worker_while_another_voter_is_down() {
     assert_eq!(site.ask("m1/wide", 2), "ok");
 }
 
+#[test]
+fn a_worker_that_has_lost_a_turn_tries_the_correction_before_a_voter() {
+    let mut site = reporting("m1 m2 m3 w1");
+    write(&mut site, "port", 2);
+    assert_eq!(site.ask("w1/wide", 2), "ok");
+    stay_silent(&mut site, "w1");
+    site.reports.insert("w1".into(), ObservedHost::default());
+    site.wait(1);
+    site.report_failure("w1/wide", 2, Phase::RolledBack);
+    site.switch_off("m3");
+
+    write(&mut site, "port", 3);
+    assert_eq!(site.ask("m1/wide", 3), "w1 goes first");
+    assert_eq!(site.ask("w1/wide", 3), "ok");
+}
+
+#[test]
+fn a_voter_waits_with_an_edited_hook_file_behind_a_worker_that_has_asked() {
+    let mut site = Site::new("");
+    site.voters = Vec::from(["m1", "m2", "m3"].map(String::from));
+    for host in ["m1", "w1", "w2"] {
+        site.reports.insert(host.into(), ObservedHost::default());
+        site.file("old").pass(host, 1);
+    }
+    site.pass("w2/other", 1);
+    site.pass("w1/other", 1);
+    site.wait(1);
+    assert_eq!(site.ask("w1/other", 2), "ok");
+
+    site.file("new");
+    assert_ne!(site.ask("w1", 1), "ok");
+    assert_ne!(site.ask("m1", 1), "ok");
+    site.file("old").pass("w1/other", 2);
+
+    site.file("new").is_overdue = true;
+    assert_eq!(find_blocker(&mut site, "m1", 1), "worker-first");
+    assert_eq!(site.ask("w1", 1), "ok");
+}
+
+#[test]
+fn a_voter_gives_a_worker_time_to_load_a_new_hook() {
+    for does_join in [true, false] {
+        let mut site = Site::new("");
+        site.voters = Vec::from(["m1", "m2", "m3"].map(String::from));
+        for host in ["m1", "m2", "w1"] {
+            site.reports.insert(host.into(), ObservedHost::default());
+        }
+        site.facts.has_never_passed = true;
+        assert_eq!(site.ask("m1", 1), "w1 goes first");
+
+        site.is_overdue = true;
+        if does_join {
+            assert_eq!(site.ask("w1", 1), "ok");
+        }
+        assert_eq!(site.ask("m1", 1) == "ok", !does_join);
+    }
+}
+
 /// Returns a site whose `hosts` serve the web service. The voter m3 has no hook and is down, and so is
 /// the web service of the voter m1. If `is_degraded`, m1 has a second service, which works.
 fn with_broken_voter(hosts: &'static str, is_degraded: bool) -> Site {

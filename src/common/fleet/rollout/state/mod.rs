@@ -68,6 +68,9 @@ pub struct FleetState {
     /// A voter that is not live.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub silent_voter: Option<String>,
+    /// A live host that is no voter, while there is a silent voter. It may be about to load a new hook.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub live_worker: Option<String>,
     /// A voter that is not live, if a turn has ended with its host since all voters were last live.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub missing_voter: Option<String>,
@@ -90,6 +93,7 @@ impl Default for FleetState {
             last_change: 0,
             voters: BTreeSet::new(),
             silent_voter: None,
+            live_worker: None,
             missing_voter: None,
             changes: OrdMap::new(),
             rollouts: OrdMap::new(),

@@ -10,6 +10,7 @@ use super::blocker::{Blocker, Prospect};
 use super::disruption::{Disruption, WaiterId};
 use super::{OVERTAKEN_MAX, Queue};
 use crate::coordinator::FleetHooks;
+use crate::coordinator::lost_turns::note_voters;
 use crate::coordinator::observations::Evidence;
 
 pub(crate) struct Answer {
@@ -71,6 +72,11 @@ pub(in crate::coordinator) fn admit(
     id: WaiterId<'_>,
     is_overdue: bool,
 ) -> Answer {
+    // The request may have created the first rollout, before which the records name no voters.
+    if state.voters.is_empty() {
+        note_voters(state, evidence);
+    }
+
     let before = state.clone();
     let list_announced = |directory: &str| evidence.list_keys(directory);
     let queue = Queue::until_granted(&before, &list_announced, Some(id));

@@ -4,12 +4,13 @@
 use std::collections::BTreeSet;
 
 use oxetcd_fleet::rollout::instances::ServicePattern;
-use oxetcd_fleet::rollout::state::Priority;
+use oxetcd_fleet::rollout::state::{Participant, Priority, Rollout};
 use oxetcd_fleet::rollout::{Obstacle, View};
 
 use super::blocker::Blocker;
 use super::disruption::{Hook, Waiter, is_faulty};
 use super::{Queue, first};
+use crate::coordinator::lost_turns::has_spared_a_host;
 
 impl<'a> Queue<'a> {
     /// Returns a blocker if `waiter` is a voter that must let a worker try its change first.
@@ -39,7 +40,7 @@ impl<'a> Queue<'a> {
         }
 
         let (asking, expected): (Vec<_>, Vec<_>) = Hook::list(own.group, own.rollout)
-            .filter(|(host, hook)| self.can_try_first(host, *hook, wanted))
+            .filter(|(host, hook)| self.can_try_first(host, *hook))
             .partition(|(_, hook)| hook.participant.wanted().is_some());
         let list_asking = || asking.iter().map(|(host, _)| *host);
 
@@ -48,18 +49,40 @@ impl<'a> Queue<'a> {
         if let Some(free) = list_asking().find(|host| self.list_awaited(host, own).is_none()) {
             return Some(to_blocker(free));
         }
-        if let Some(blocked) = list_asking().next()
+
+        // Do not let a blocked worker hold anybody up if the rollout goes on without it.
+        let mut blocking = asking
+            .iter()
+            .filter(|(_, hook)| hook.participant.priority != Priority::Released);
+        if let Some((blocked, _)) = blocking.next()
             && !self.is_awaited(waiter.planned.host, list_asking(), own)
         {
             return Some(to_blocker(blocked));
         }
 
-        let (host, _) = expected.into_iter().find(|(host, hook)| {
-            hook.participant.priority != Priority::Skipped && self.can_ask(host, hook.participant)
-        })?;
+        let will_ask = |host: &str, worker: &Participant| {
+            let needs_turn = !worker.has_passed_with(wanted) || worker.owed_restart().is_some();
+            needs_turn && worker.priority != Priority::Skipped && self.can_ask(host, worker)
+        };
+        let host = expected
+            .into_iter()
+            .find(|(host, hook)| will_ask(host, hook.participant))
+            .map(|(host, _)| host)
+            .or_else(|| self.find_joining_worker(own.rollout))?;
         Some(Blocker::Obstacle(Obstacle::Precedence {
             host: host.clone(),
         }))
+    }
+
+    /// Returns a worker that may be about to join `rollout`, if the hook is new and only voters have loaded it.
+    fn find_joining_worker(&self, rollout: &Rollout) -> Option<&'a String> {
+        let is_new_on_voter = |(host, participant): (&String, &Participant)| {
+            self.state.voters.contains(host) && participant.installed.passed.is_none()
+        };
+        if !rollout.participants.iter().all(is_new_on_voter) {
+            return None;
+        }
+        self.state.live_worker.as_ref()
     }
 
     /// Returns whether `waiter` would be the first try of a change, on a voter that no operator has chosen.
@@ -73,8 +96,7 @@ impl<'a> Queue<'a> {
 
         let has_begun = (participant.has_turn() || participant.is_broken())
             && participant.attempt.view.is_like(wanted);
-        let is_proven = rollout.has_tried(participant, wanted)
-            || rollout.is_known_good(wanted)
+        let is_proven = has_spared_a_host(rollout, participant, wanted)
             || rollout.wants_fleet_values(participant);
         let is_chosen = waiter.is_overridden
             || first::find_chosen(self.state, waiter).is_some_and(|chosen| chosen == host);
@@ -82,8 +104,8 @@ impl<'a> Queue<'a> {
             && !(waiter.is_idle() || has_begun || is_proven || is_chosen)
     }
 
-    /// Returns whether `host` is a worker whose turn would show if the change to `wanted` cuts a host off.
-    fn can_try_first(&self, host: &str, hook: Hook<'a>, wanted: &View) -> bool {
+    /// Returns whether `host` is a worker whose turn would show if a change cuts a host off.
+    fn can_try_first(&self, host: &str, hook: Hook<'a>) -> bool {
         let state = self.state;
         let worker = hook.participant;
 
@@ -91,8 +113,6 @@ impl<'a> Queue<'a> {
             && (worker.set_aside().is_some() || hook.find_prohibition(state, host).is_some());
         !state.voters.contains(host)
             && !is_refused
-            && worker.priority != Priority::Released
-            && !worker.has_passed_with(wanted)
             && !state.is_drained(host)
             && !state.has_primary(host, &worker.hook)
             && !is_faulty(state, hook.rollout, host, worker)

@@ -13,11 +13,11 @@ import { parseJson, showDifference } from './value.js';
 const REPLACEMENT = '\uFFFD';
 
 export class Editor {
+  #mask;
   #actions;
-  #key = null;
-  /** The index and the value that the user has seen; the index is 0 if the key does not exist. */
-  #seenIndex = 0;
-  #seenValue = '';
+  /** The last node that the user has seen, and whether the user has seen its deletion since. */
+  #seen = null;
+  #isDeleted = false;
   #wasJson = false;
   #ttlIsOwn = false;
   /** The fields of the last write that may have been applied. */
@@ -27,7 +27,8 @@ export class Editor {
    * `actions.saved(event)` is called after a change, and `actions.closed()` when the form is to be hidden. After a conflict,
    * `actions.refused()` reads the key again and calls `compare`, because the other write may have made the key secret.
    */
-  constructor(actions) {
+  constructor(mask, actions) {
+    this.#mask = mask;
     this.#actions = actions;
     whenSubmitted(byId('edit'), () => this.#save());
     byId('edit-cancel').addEventListener('click', () => actions.closed());
@@ -37,15 +38,14 @@ export class Editor {
 
   /** Fill the form from a node. */
   start(node) {
-    this.#key = node.key;
     this.#see(node);
     this.#wasJson = parseJson(node.value) !== undefined;
     this.#ttlIsOwn = false;
     this.#sent = null;
     byId('edit').classList.remove('edited');
-    byId('edit-value').value = node.value;
+    byId('edit-value').value = this.#mask.start(node.value);
     byId('edit-ttl').value = '';
-    showMessage(byId('edit-error'), describeLoss(node.value, byId('edit-value').value));
+    showMessage(byId('edit-error'), describeLoss(node.value, this.#readValue()));
     byId('conflict').hidden = true;
     this.tick(node);
     this.#checkJson();
@@ -60,7 +60,8 @@ export class Editor {
 
   /** Show what changed since the user has seen the key; `node` is null if it does not exist any more. */
   compare(node) {
-    if ((node?.modifiedIndex ?? 0) === this.#seenIndex) return;
+    const seen = this.#isDeleted ? null : this.#seen;
+    if (node?.modifiedIndex === seen?.modifiedIndex) return;
     if (this.#isOwnWrite(node)) {
       this.#actions.closed();
       return;
@@ -80,7 +81,7 @@ export class Editor {
       ]
       : [
         element('p', {}, `This key was changed while you were editing it, at index ${node.modifiedIndex}.`),
-        showDifference(this.#seenValue, node.value),
+        showDifference(seen?.value, node.value),
         use('Use the new value', () => this.start(node)),
         use('Replace it with mine', keep),
       ];
@@ -91,28 +92,32 @@ export class Editor {
   /** Whether a node is the result of this form's write, whose response is late or lost. */
   #isOwnWrite(node) {
     const sent = this.#sent;
-    if (!node || !sent || sent.value !== byId('edit-value').value) return false;
+    if (!node || !sent || sent.value !== this.#readValue()) return false;
     return node.value === sent.value && (node.ttl === undefined) === (sent.ttl === undefined);
   }
 
   #see(node) {
-    this.#seenIndex = node?.modifiedIndex ?? 0;
-    this.#seenValue = node?.value;
+    this.#seen = node ?? this.#seen;
+    this.#isDeleted = node === null;
+  }
+
+  #readValue() {
+    return this.#mask.resolve(byId('edit-value').value, this.#seen.value);
   }
 
   #checkJson() {
-    const isBroken = this.#wasJson && parseJson(byId('edit-value').value) === undefined;
+    const isBroken = this.#wasJson && parseJson(this.#readValue()) === undefined;
     setText(byId('edit-json'), isBroken ? 'This is not valid JSON any more.' : '');
   }
 
   async #save() {
-    const form = { value: byId('edit-value').value, ...toTtlFields(byId('edit-ttl').value) };
-    const condition = this.#seenIndex > 0 ? { prevIndex: this.#seenIndex } : { prevExist: 'false' };
+    const form = { value: this.#readValue(), ...toTtlFields(byId('edit-ttl').value) };
+    const condition = this.#isDeleted ? { prevExist: 'false' } : { prevIndex: this.#seen.modifiedIndex };
     const error = byId('edit-error');
     showMessage(error, null);
     this.#sent = form;
     try {
-      const event = await write('PUT', this.#key, { form, ...condition });
+      const event = await write('PUT', this.#seen.key, { form, ...condition });
       this.#actions.saved(event);
     } catch (failure) {
       if (failure.code === COMPARE_FAILED || failure.code === KEY_NOT_FOUND) await this.#readAgain();

@@ -21,7 +21,7 @@ export class KeyPanel {
   #history = new History();
   #recorded = new RecordedChanges('v2');
   #secret = new SecretSwitch(byId('key'));
-  #editor = new Editor({
+  #editor = new Editor(this.#secret.form, {
     saved: (event) => {
       // The user may have opened another key during the request.
       if (event.node.key !== this.#key) return;

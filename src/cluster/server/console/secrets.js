@@ -64,15 +64,9 @@ export class SecretSwitch {
   /** @param {HTMLElement} panel */
   constructor(panel) {
     this.#panel = panel;
+    this.form = new FormMask(/** @type {HTMLFormElement} */ (panel.querySelector('form')));
     panel.querySelector('.view-head')?.append(this.#button);
-
-    const createMask = () => element('p', { class: 'mask hint' }, `${MASK} This value is secret.`);
-    panel.querySelector('.value')?.after(createMask());
-
-    // The form replaces the value and its button, so it needs a button of its own.
-    const formMask = createMask();
-    formMask.append(element('button', { type: 'button', click: () => this.#show(true) }, 'Show'));
-    panel.querySelector('textarea')?.after(formMask);
+    panel.querySelector('.value')?.after(element('p', { class: 'mask hint' }, `${MASK} This value is secret.`));
   }
 
   /** @param {boolean} isSecretKey */
@@ -88,9 +82,70 @@ export class SecretSwitch {
 
   /** @param {boolean} isShown */
   #show(isShown) {
+    const isMasked = this.#isSecret && !isShown;
     this.#isShown = isShown;
-    this.#panel.classList.toggle('masked', this.#isSecret && !isShown);
+    this.#panel.classList.toggle('masked', isMasked);
     this.#button.hidden = !this.#isSecret;
+    setText(this.#button, isShown ? 'Hide' : 'Show');
+    if (isMasked) this.form.enable();
+  }
+}
+
+/**
+ * The mask of a form, which makes the field for the value work like a password field.
+ *
+ * That field stays a text area, because a password field would drop the line breaks of a pasted private key.
+ */
+export class FormMask {
+  #form;
+  #isEnabled = false;
+  #isShown = false;
+  #button = element('button', { type: 'button', click: () => this.#show(!this.#isShown) });
+
+  /** @param {HTMLFormElement} form */
+  constructor(form) {
+    this.#form = form;
+    const field = /** @type {HTMLTextAreaElement} */ (form.querySelector('textarea'));
+    const hint = 'This value is secret. Enter a new one, or leave the field empty to keep it.';
+    field.after(element('p', { class: 'mask hint' }, hint, this.#button));
+
+    // Enter would otherwise add a line break that the user cannot see.
+    field.addEventListener('keydown', (event) => {
+      if (event.key !== 'Enter' || !this.#isEnabled || this.#isShown) return;
+      event.preventDefault();
+      form.requestSubmit();
+    });
+  }
+
+  /**
+   * Begins an edit, and returns the value that the field starts with.
+   * @param {string} present
+   */
+  start(present) {
+    this.#isEnabled = this.#form.closest('.masked') !== null;
+    this.#show(false);
+    return this.#isEnabled ? '' : present;
+  }
+
+  /** Masks the form until the next edit, even if its key stops being secret, as a private key does when it is deleted. */
+  enable() {
+    this.#isEnabled = true;
+    this.#show(this.#isShown);
+  }
+
+  /**
+   * Returns the value to save.
+   * @type {(entered: string, present: string) => string}
+   */
+  resolve(entered, present) {
+    return this.#isEnabled && entered === '' ? present : entered;
+  }
+
+  /** @param {boolean} isShown */
+  #show(isShown) {
+    this.#isShown = isShown;
+    this.#form.classList.toggle('secret', this.#isEnabled);
+    this.#form.classList.toggle('shown', isShown);
     setText(this.#button, isShown ? 'Hide' : 'Show');
   }
 }

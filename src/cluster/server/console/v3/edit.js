@@ -95,16 +95,21 @@ export class Editor {
   #key = '';
   /** @type {KeyValue | null} */
   #seen = null;
+  /** The last value that the key was seen with, even if it has been deleted since. */
+  #presentValue = '';
   /** @type {{value: string, lease: bigint} | null} The last write, until the form is edited again. */
   #sent = null;
+  #mask;
   #close;
   #reload;
 
   /**
+   * @param {import('../secrets.js').FormMask} mask
    * @param {() => void} close Called when the form is saved or cancelled.
    * @param {() => void} reload Reads the key after a conflict, and calls `compare`. The other write may have made the key secret.
    */
-  constructor(close, reload) {
+  constructor(mask, close, reload) {
+    this.#mask = mask;
     this.#close = close;
     this.#reload = reload;
     whenSubmitted(part('edit'), () => this.#save());
@@ -121,7 +126,7 @@ export class Editor {
     this.#sent = null;
     part('edit').classList.remove('edited');
     this.#see(current);
-    this.#fields.show(current);
+    this.#fields.show({ value: this.#mask.start(current.value), lease: current.lease });
     showMessage(part('edit-error'), null);
     this.#fields.value.focus();
   }
@@ -170,6 +175,7 @@ export class Editor {
     const { lease } = this.#fields;
     if (current && lease.value === formatLease(this.#seen?.lease ?? 0n)) lease.value = formatLease(current.lease);
     this.#seen = current;
+    this.#presentValue = current?.value ?? this.#presentValue;
     part('conflict').hidden = true;
   }
 
@@ -177,7 +183,8 @@ export class Editor {
     showMessage(part('edit-error'), null);
     const key = this.#key;
     try {
-      this.#sent = this.#fields.read();
+      const { value, lease } = this.#fields.read();
+      this.#sent = { value: this.#mask.resolve(value, this.#presentValue), lease };
       const { isWritten } = await writeKey(key, this.#seen, this.#sent);
       if (key !== this.#key) return;
       if (isWritten) this.#close();

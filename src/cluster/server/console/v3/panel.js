@@ -38,7 +38,7 @@ export class Panel {
       this.#showForm(false);
       actions.changed();
     };
-    this.#editor = new Editor(close, actions.changed);
+    this.#editor = new Editor(this.#secret.form, close, actions.changed);
     this.#history = new History(actions.changed);
     part('key-edit').addEventListener('click', () => this.edit());
     part('key-delete').addEventListener('click', () => this.delete());

@@ -21,6 +21,9 @@ export const KEY_NOT_FOUND = 100;
 export const COMPARE_FAILED = 101;
 export const HISTORY_CLEARED = 401;
 
+/** The number of times that a write is tried while renewals keep overtaking it. */
+const ATTEMPTS_MAX = 5;
+
 const REMOVING = new Set(['delete', 'expire', 'compareAndDelete']);
 
 /** Whether an event removed its node. */
@@ -105,6 +108,23 @@ export async function write(method, key, { form, ...parameters }) {
   const event = await response.json();
   withDeadlines(event.node);
   return event;
+}
+
+/** Whether a node is the one that was seen, apart from a renewal of its TTL. That raises its index, and sends no event. */
+export const isRenewal = (seen, node) => seen?.ttl !== undefined && node?.ttl !== undefined && seen.value === node.value;
+
+/** Write or delete a key, unless more than renewals have happened to it since it was `seen`. */
+export async function writeIfUnchanged(method, seen, form) {
+  let node = seen;
+  for (let attempt = 1; ; attempt += 1) {
+    try {
+      return await write(method, seen.key, { form, prevIndex: node.modifiedIndex });
+    } catch (error) {
+      if (error.code !== COMPARE_FAILED || attempt === ATTEMPTS_MAX) throw error;
+      ({ node } = await read(seen.key));
+      if (!isRenewal(seen, node)) throw error;
+    }
+  }
 }
 
 /** The status of the cluster. */

@@ -1,7 +1,7 @@
 // Dialogs: create a key, delete a key or a directory, log in.
 
 import {
-  COMPARE_FAILED, KEY_NOT_FOUND, read, setCredentials, toTtlFields, write,
+  COMPARE_FAILED, KEY_NOT_FOUND, read, setCredentials, toTtlFields, write, writeIfUnchanged,
 } from './api.js';
 import {
   byId, formatPlural, setText, showMessage, submitOnce,
@@ -70,7 +70,7 @@ export async function deleteKey(node) {
   describeDeletion('Delete key', node.key);
   await ask('delete', async () => {
     try {
-      await write('DELETE', node.key, { prevIndex: seen.modifiedIndex });
+      await writeIfUnchanged('DELETE', seen);
     } catch (error) {
       if (error.code === KEY_NOT_FOUND) return;
       if (error.code !== COMPARE_FAILED) throw error;

@@ -4,7 +4,7 @@
 // changed meanwhile, and the user decides.
 
 import {
-  COMPARE_FAILED, KEY_NOT_FOUND, isInconclusive, toTtlFields, write,
+  COMPARE_FAILED, KEY_NOT_FOUND, isInconclusive, isRenewal, toTtlFields, write, writeIfUnchanged,
 } from './api.js';
 import { byId, element, setText, showMessage, whenSubmitted } from './dom.js';
 import { parseJson, showDifference } from './value.js';
@@ -61,7 +61,10 @@ export class Editor {
   /** Show what changed since the user has seen the key; `node` is null if it does not exist any more. */
   compare(node) {
     const seen = this.#isDeleted ? null : this.#seen;
-    if (node?.modifiedIndex === seen?.modifiedIndex) return;
+    if (node?.modifiedIndex === seen?.modifiedIndex || isRenewal(seen, node)) {
+      byId('conflict').hidden = true;
+      return;
+    }
     if (this.#isOwnWrite(node)) {
       this.#actions.closed();
       return;
@@ -112,12 +115,13 @@ export class Editor {
 
   async #save() {
     const form = { value: this.#readValue(), ...toTtlFields(byId('edit-ttl').value) };
-    const condition = this.#isDeleted ? { prevExist: 'false' } : { prevIndex: this.#seen.modifiedIndex };
     const error = byId('edit-error');
     showMessage(error, null);
     this.#sent = form;
     try {
-      const event = await write('PUT', this.#seen.key, { form, ...condition });
+      const event = this.#isDeleted
+        ? await write('PUT', this.#seen.key, { form, prevExist: 'false' })
+        : await writeIfUnchanged('PUT', this.#seen, form);
       this.#actions.saved(event);
     } catch (failure) {
       if (failure.code === COMPARE_FAILED || failure.code === KEY_NOT_FOUND) await this.#readAgain();

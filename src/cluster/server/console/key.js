@@ -1,6 +1,6 @@
 // One key: its value, its facts and its history. Editing is in edit.js.
 
-import { KEY_NOT_FOUND, isRemoval, read } from './api.js';
+import { KEY_NOT_FOUND, isRemoval, isRenewal, read } from './api.js';
 import {
   byId, element, formatBytes, formatCount, setText,
 } from './dom.js';
@@ -16,6 +16,8 @@ import { parseJson, showValue } from './value.js';
 export class KeyPanel {
   #key = null;
   #node = null;
+  /** The index of the tree when the key was last read. */
+  #index = 0;
   #asJson = true;
   #canEdit = false;
   #history = new History();
@@ -56,6 +58,11 @@ export class KeyPanel {
     return this.#node;
   }
 
+  /** Whether the key may have changed by `index` without an event: it may be hidden, or its TTL may have been renewed. */
+  isBehind(index) {
+    return !byId('key').hidden && this.#index < index;
+  }
+
   /** Whether keys can be changed here. */
   set canEdit(canEdit) {
     this.#canEdit = canEdit;
@@ -74,7 +81,7 @@ export class KeyPanel {
     this.#recorded.reset(fromText(key));
     this.#showForm(false);
     const found = await read(key).catch((error) => {
-      if (error.code === KEY_NOT_FOUND) return { node: null };
+      if (error.code === KEY_NOT_FOUND) return { node: null, index: error.index };
       if (key === this.#key) this.close();
       throw error;
     });
@@ -86,6 +93,7 @@ export class KeyPanel {
       return;
     }
     this.#asJson = true;
+    this.#index = found.index;
     // The stream may have delivered a later version during the requests.
     const isOutdated = this.#node?.key === key && this.#node.modifiedIndex > (found.node?.modifiedIndex ?? 0);
     this.#update(isOutdated ? this.#node : found.node);
@@ -94,19 +102,31 @@ export class KeyPanel {
     this.#history.load(key, found.node?.modifiedIndex);
   }
 
-  /** Read the key again: after the stream was interrupted, or for a key that it does not include. */
+  /** Read the key again: after the stream was interrupted, or for a change that it does not include. */
   async reload() {
-    const key = this.#key;
+    const [key, shown] = [this.#key, this.#node];
     if (!key) return;
     const found = await read(key).catch((error) => {
-      if (error.code === KEY_NOT_FOUND) return { node: null };
+      if (error.code === KEY_NOT_FOUND) return { node: null, index: error.index };
       if (error.status === 401 && key === this.#key) this.close();
       throw error;
     });
     await readSecretMarks();
-    if (key !== this.#key || found.node?.modifiedIndex === this.#node?.modifiedIndex) return;
-    this.#update(found.node);
-    this.#history.load(key, found.node?.modifiedIndex);
+
+    // An event that has arrived during the requests may be newer than the response.
+    if (key !== this.#key || shown !== this.#node) return;
+    this.#index = found.index;
+
+    const node = found.node?.dir ? null : found.node;
+    if (node?.modifiedIndex === shown?.modifiedIndex) return;
+    if (isRenewal(shown, node)) {
+      // Leave the value and the history as they are, because the user may have selected or unfolded something.
+      this.#node = node;
+      this.#drawFacts();
+    } else {
+      this.#update(node);
+      this.#history.load(key, node?.modifiedIndex);
+    }
   }
 
   /** Show no key. */

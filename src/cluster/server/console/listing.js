@@ -25,6 +25,7 @@ export class Listing {
   #isRead = false;
   #exists = false;
   #index = 0;
+  #showsTtl = false;
   #recursive = false;
   #search = '';
   #loading = null;
@@ -54,9 +55,10 @@ export class Listing {
     return this.#exists;
   }
 
-  /** Whether the live stream does not include all that is shown. */
-  get needsPolling() {
-    return byId('hidden').checked || isHidden(this.#directory ?? '');
+  /** Whether the rows may have changed by `index` without an event, as hidden keys and renewed TTLs do. */
+  isBehind(index) {
+    if (!this.#isRead || this.#loading || this.#index >= index) return false;
+    return this.#showsTtl || byId('hidden').checked || isHidden(this.#directory);
   }
 
   /** Whether a key is among those that a search has found. */
@@ -145,7 +147,8 @@ export class Listing {
       [this.#isRead, this.#exists] = [true, node !== null];
       this.#index = index;
       this.#recursive = recursive;
-      this.#nodes = new Map(flatten(node?.nodes ?? []).map((one) => [one.key, one]));
+      const keepMark = (found) => ({ ...found, marked: this.#nodes.get(found.key)?.marked });
+      this.#nodes = new Map(flatten(node?.nodes ?? []).map((found) => [found.key, keepMark(found)]));
     } finally {
       if (this.#loading === loading) this.#loading = null;
     }
@@ -189,6 +192,8 @@ export class Listing {
     const nodes = [...this.#nodes.values()].filter((node) => this.#matches(node));
     nodes.sort((one, other) => (one.key < other.key ? -1 : 1));
     this.#rows.show(nodes);
+    this.#showsTtl = nodes.some((node) => node.deadline !== undefined);
+
     const keys = nodes.filter((node) => !node.dir).length;
     const directories = nodes.length - keys;
     const parts = [];

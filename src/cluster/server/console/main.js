@@ -16,7 +16,7 @@ import { HostsView, isHosts } from './hosts/view.js';
 import { KeyPanel } from './key.js';
 import { Listing } from './listing.js';
 import { LiveChanges } from './live.js';
-import { fromHash, isHidden, join, toHash } from './paths.js';
+import { fromHash, join, toHash } from './paths.js';
 import { followProblems, updateProblems } from './problems.js';
 import { IS_RELAYED } from './relay.js';
 import { readSecretMarks } from './secrets.js';
@@ -110,18 +110,15 @@ function followIndex(index) {
   if (hasGoneBack) live.rewind(index);
   if (!isV2()) return;
 
-  const showsHiddenKeys = listing.needsPolling || isHidden(panel.key ?? '');
-  if (needsRead) {
-    route().then(reloadKeys);
-  } else if (hasGoneBack || (showsHiddenKeys && previous !== null && index !== previous)) {
-    reloadKeys();
-  }
+  if (needsRead) route().then(() => reloadKeys(() => true));
+  else reloadKeys((part) => hasGoneBack || part.isBehind(index));
 }
 
-/** Read the directory and the key again. */
-async function reloadKeys() {
+/** Read the directory and the key again, each if `isOutdated` says so. */
+async function reloadKeys(isOutdated) {
   if (!isV2()) return;
-  const results = await Promise.allSettled([isListed && listing.reload(), panel.reload()]);
+  const parts = isListed ? [listing, panel] : [panel];
+  const results = await Promise.allSettled(parts.filter(isOutdated).map((part) => part.reload()));
   if (results.some(({ reason }) => reason && reason.name !== 'AbortError')) needsRead = true;
 }
 

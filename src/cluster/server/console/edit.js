@@ -26,6 +26,7 @@ export class Editor {
   /**
    * `actions.saved(event)` is called after a change, and `actions.closed()` when the form is to be hidden. After a conflict,
    * `actions.refused()` reads the key again and calls `compare`, because the other write may have made the key secret.
+   * `actions.writtenTtl()` returns the TTL with which the key was last written, or else 0.
    */
   constructor(mask, actions) {
     this.#mask = mask;
@@ -70,6 +71,11 @@ export class Editor {
       return;
     }
 
+    // A key that is created again starts its TTL anew. The countdown has ended at 1, which would drop the edit at once.
+    if (node === null && !this.#ttlIsOwn && this.#seen.ttl !== undefined) {
+      byId('edit-ttl').value = Math.max(this.#seen.ttl, this.#actions.writtenTtl());
+    }
+
     const use = (text, action) => element('button', { type: 'button', class: 'quiet', click: action }, text);
     const keep = () => {
       this.#see(node);
@@ -78,7 +84,7 @@ export class Editor {
     };
     const parts = node === null
       ? [
-        element('p', {}, 'This key was deleted while you were editing it.'),
+        element('p', {}, 'This key was deleted or has expired while you were editing it.'),
         use('Create it again', keep),
         use('Discard my change', () => this.#actions.closed()),
       ]

@@ -24,6 +24,12 @@ export class History {
   #count = 0;
   /** The oldest index of the member's history; null until the history was read. */
   #first = null;
+  #writtenTtl = 0;
+
+  /** The TTL with which the key was last written; 0 if it had none, or if the member no longer keeps that event. */
+  get writtenTtl() {
+    return this.#writtenTtl;
+  }
 
   /** Show the events of `key`, whose latest change is that with `latestIndex`, if known. */
   async load(key, latestIndex = Infinity) {
@@ -33,6 +39,7 @@ export class History {
     this.#waiting = [];
     this.#last = 0;
     this.#count = 0;
+    this.#writtenTtl = 0;
     this.#first = null;
     byId('history').replaceChildren();
     setText(byId('history-note'), 'Reading the history.');
@@ -88,6 +95,10 @@ export class History {
     if (later.length === 0) return;
     this.#last = later.at(-1).node.modifiedIndex;
     this.#count += later.length;
+
+    const written = later.findLast((event) => !isRemoval(event));
+    if (written) this.#writtenTtl = written.node.ttl ?? 0;
+
     list.prepend(...later.slice(-SHOWN_MAX).reverse().map(createEventEntry));
     while (list.children.length > SHOWN_MAX) list.lastChild.remove();
   }

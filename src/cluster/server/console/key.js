@@ -31,6 +31,7 @@ export class KeyPanel {
       if (event.node.modifiedIndex > (this.#node?.modifiedIndex ?? 0)) this.#update(event.node);
     },
     closed: () => this.#showForm(false),
+    writtenTtl: () => this.#history.writtenTtl,
     refused: async () => {
       await this.reload();
       // Announce the conflict again, even if the form already shows it.

@@ -161,7 +161,7 @@ export class Editor {
         button('Replace it with mine', overwrite),
       ]
       : [
-        element('p', {}, 'This key was deleted while you were editing it.'),
+        element('p', {}, 'This key was deleted or has expired while you were editing it.'),
         button('Create it again', overwrite),
         button('Discard my change', this.#close),
       ]));

@@ -85,12 +85,12 @@ function withDeadlines(node) {
   return node;
 }
 
-/** Read a key or a directory: its node, and the index of the tree. */
-export async function read(key, { recursive = false, hidden = false, signal } = {}) {
+/** Read a key or a directory: its node, and the index of the tree. Further options are those of `send`. */
+export async function read(key, { recursive = false, hidden = false, ...options } = {}) {
   const parameters = {};
   if (recursive) parameters.recursive = 'true';
   if (hidden) parameters.hidden = 'true';
-  const response = await send(keyUrl(key, parameters), { signal });
+  const response = await send(keyUrl(key, parameters), options);
   const { node } = await response.json();
   return { node: withDeadlines(node), index: Number(response.headers.get('X-Etcd-Index')) };
 }

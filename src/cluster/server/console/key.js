@@ -6,6 +6,7 @@ import {
 } from './dom.js';
 import { Editor } from './edit.js';
 import { History } from './history.js';
+import { patch } from './hosts/elements.js';
 import { remaining } from './listing.js';
 import { isBelow, toHash } from './paths.js';
 import { RecordedChanges } from './recorded.js';
@@ -38,8 +39,11 @@ export class KeyPanel {
       if (!byId('edit').hidden) this.#editor.compare(this.#node);
     },
   });
+  #findFirstToExpire;
 
-  constructor() {
+  /** `findFirstToExpire(node)` returns the node whose TTL ends a key: its own, or that of a directory above it. */
+  constructor(findFirstToExpire) {
+    this.#findFirstToExpire = findFirstToExpire;
     byId('key-edit').addEventListener('click', () => this.edit());
     for (const [id, asJson] of [['as-json', true], ['as-text', false]]) {
       byId(id).addEventListener('click', () => {
@@ -158,8 +162,7 @@ export class KeyPanel {
     if (!this.#key) return;
     this.#secret.update(isSecret('v2', this.#key, this.#node?.value));
     if (!this.#node) return;
-    const ttl = byId('key-ttl');
-    if (ttl) setText(ttl, remaining(this.#node));
+    this.#drawFacts();
     this.#editor.tick(this.#node);
   }
 
@@ -212,11 +215,14 @@ export class KeyPanel {
       add('Modified', formatCount(node.modifiedIndex));
       add('Created', formatCount(node.createdIndex));
       add('Size', formatBytes(new TextEncoder().encode(node.value).length));
-      if (node.deadline !== undefined) {
-        add('Expires in', remaining(node), { id: 'key-ttl', title: new Date(node.expiration).toLocaleString() });
+
+      const first = this.#findFirstToExpire(node);
+      if (first.deadline !== undefined) {
+        add('Expires in', remaining(first), { id: 'key-ttl', title: new Date(first.expiration).toLocaleString() });
       }
+      if (first !== node) add('With the directory', element('a', { href: toHash(first.key, true), class: 'code' }, first.key));
     }
-    byId('key-facts').replaceChildren(...facts);
+    patch(byId('key-facts'), facts);
   }
 
   #drawActions() {

@@ -5,7 +5,7 @@ import {
   byId, element, formatPlural, formatSeconds, setText,
 } from './dom.js';
 import {
-  isBelow, isHidden, join, nameOf, parentOf, relativeTo, toHash,
+  isBelow, isHidden, join, listAbove, nameOf, parentOf, relativeTo, toHash,
 } from './paths.js';
 import { Rows } from './rows.js';
 import { MASK, isSecret, readSecretMarks } from './secrets.js';
@@ -21,6 +21,8 @@ export class Listing {
   #rows;
   #directory = null;
   #nodes = new Map();
+  /** The nodes of the directory and of those above it, whose TTLs end its keys too. */
+  #enclosing = new Map();
   /** Whether the nodes are those of the directory, and whether that exists. */
   #isRead = false;
   #exists = false;
@@ -66,6 +68,16 @@ export class Listing {
     return this.#recursive && this.#nodes.has(key);
   }
 
+  /** Return the node whose TTL ends `node` first: a directory above it, or else `node` itself. */
+  findFirstToExpire(node) {
+    let first = node;
+    for (const key of listAbove(node.key)) {
+      const directory = this.#nodes.get(key) ?? this.#enclosing.get(key);
+      if (directory?.deadline < (first.deadline ?? Infinity)) first = directory;
+    }
+    return first;
+  }
+
   /** Show a directory, with the key `selected`; null keeps the selection. */
   async show(directory, selected) {
     const previous = this.#directory;
@@ -86,6 +98,7 @@ export class Listing {
   forget() {
     this.#loading?.abort();
     this.#nodes.clear();
+    this.#enclosing.clear();
     [this.#isRead, this.#exists] = [false, false];
     this.#update();
   }
@@ -142,11 +155,15 @@ export class Listing {
         throw error;
       });
       if (node && !node.dir) throw new Error(`${directory} is not a directory.`);
+      const above = await readAbove(directory, loading.signal);
       await readSecretMarks();
       loading.signal.throwIfAborted();
       [this.#isRead, this.#exists] = [true, node !== null];
       this.#index = index;
       this.#recursive = recursive;
+      this.#enclosing = new Map(above.map((found) => [found.key, found]));
+      if (node) this.#enclosing.set(directory, node);
+
       const keepMark = (found) => ({ ...found, marked: this.#nodes.get(found.key)?.marked });
       this.#nodes = new Map(flatten(node?.nodes ?? []).map((found) => [found.key, keepMark(found)]));
     } finally {
@@ -159,12 +176,14 @@ export class Listing {
   #applyOne(event, marked) {
     const { node } = event;
     if (!isBelow(node.key, this.#directory)) {
-      // The directory itself, or one above it, was removed or replaced.
-      const gone = isRemoval(event) && (this.#directory === node.key || isBelow(this.#directory, node.key));
+      if (this.#directory !== node.key && !isBelow(this.#directory, node.key)) return false;
+
+      // The directory itself, or one above it, was removed, replaced or given another TTL.
+      const gone = isRemoval(event);
       if (gone) this.#nodes.clear();
-      const existed = this.#exists;
-      this.#exists = !gone && (existed || (node.key === this.#directory && Boolean(node.dir)));
-      return this.#exists !== existed;
+      this.#enclosing.set(node.key, node);
+      this.#exists = !gone && (this.#exists || (node.key === this.#directory && Boolean(node.dir)));
+      return true;
     }
     if (isRemoval(event)) {
       if (event.prevNode?.dir || node.dir) {
@@ -192,7 +211,7 @@ export class Listing {
     const nodes = [...this.#nodes.values()].filter((node) => this.#matches(node));
     nodes.sort((one, other) => (one.key < other.key ? -1 : 1));
     this.#rows.show(nodes);
-    this.#showsTtl = nodes.some((node) => node.deadline !== undefined);
+    this.#showsTtl = [...this.#enclosing.values(), ...nodes].some((node) => node.deadline !== undefined);
 
     const keys = nodes.filter((node) => !node.dir).length;
     const directories = nodes.length - keys;
@@ -223,7 +242,7 @@ export class Listing {
     row.classList.toggle('directory', Boolean(node.dir));
     row.classList.toggle('changed', (node.marked ?? 0) > performance.now());
     setText(value, toShownValue(node).slice(0, PREVIEW_MAX));
-    setText(ttl, remaining(node));
+    setText(ttl, remaining(this.findFirstToExpire(node)));
     setText(modified, String(node.modifiedIndex ?? ''));
     fitColumn(modified, '--modified-length');
   }
@@ -239,6 +258,12 @@ export function fitColumn(cell, property) {
 export function remaining(node) {
   if (node.deadline === undefined) return '';
   return formatSeconds(Math.max(0, Math.ceil((node.deadline - performance.now()) / 1000)));
+}
+
+/** Read the nodes of the directories above `directory`, as far as they exist and the user may read them. */
+async function readAbove(directory, signal) {
+  const results = await Promise.allSettled(listAbove(directory).map((key) => read(join(key, ''), { signal, isOptional: true })));
+  return results.flatMap(({ value }) => value?.node ?? []);
 }
 
 function toShownValue({ key, value }) {

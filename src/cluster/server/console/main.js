@@ -23,7 +23,7 @@ import { readSecretMarks } from './secrets.js';
 import { V3View } from './v3/view.js';
 
 const listing = new Listing();
-const panel = new KeyPanel();
+const panel = new KeyPanel((node) => listing.findFirstToExpire(node));
 let canEdit = false;
 let lastIndex = null;
 /** Patterns of the keys that the user may read. */

@@ -3,6 +3,12 @@
 /** The directory that contains a key. */
 export const parentOf = (key) => key.slice(0, key.lastIndexOf('/')) || '/';
 
+/** The directories above a key, from the nearest on, without the root. */
+export function listAbove(key) {
+  const parent = parentOf(key);
+  return parent === '/' ? [] : [parent, ...listAbove(parent)];
+}
+
 /** The last part of a path. */
 export const nameOf = (key) => key.slice(key.lastIndexOf('/') + 1);
 

@@ -10,7 +10,7 @@ import {
   createKey, deleteDirectory, deleteKey, logIn,
 } from './dialogs.js';
 import { byId, element, separate, setText } from './dom.js';
-import { whenNavigated } from './drafts.js';
+import { forceReload, hasDraft, mayDiscard, whenNavigated } from './drafts.js';
 import { readServices } from './hosts/api.js';
 import { HostsView, isHosts } from './hosts/view.js';
 import { KeyPanel } from './key.js';
@@ -300,13 +300,16 @@ function listen() {
   byId('search').addEventListener('keydown', ({ key, target }) => {
     if (key === 'Enter' && target.value.startsWith('/')) window.location.hash = toHash(target.value, false);
   });
-  byId('account').addEventListener('click', () => (hasCredentials() ? logOut() : askForUser('')));
+  byId('account').addEventListener('click', async () => {
+    if (!hasCredentials()) askForUser('');
+    else if (await mayDiscard()) logOut();
+  });
 }
 
 /** Load the page again, which drops the password and all that was read with it. */
 function logOut() {
   window.history.replaceState('logged out', '');
-  window.location.reload();
+  forceReload();
 }
 
 /** Ask for a user and a password. */
@@ -323,10 +326,15 @@ function askOnce(reason) {
 /** Read everything again, with the rights of the user who has just logged in. */
 async function readAgain() {
   live.reconnect();
-  panel.close();
   listing.forget();
-  v3.forget();
   hosts.hide();
+
+  // A refused save asks for a login, so the edit must outlast that.
+  if (!hasDraft()) {
+    panel.close();
+    v3.forget();
+  }
+
   await cluster.update();
   await chooseFirstPage();
   await route();

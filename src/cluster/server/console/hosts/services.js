@@ -26,14 +26,13 @@ const HOSTS_MAX = 8;
 const toMarkLevel = ({ level, state }) => (level === 'ok' && !GOOD.includes(state) ? 'unknown' : level);
 
 /**
- * Creates the problems, the findings and the table, as far as they contain the lower-case text `wanted`.
+ * Creates the problems, the findings, and the table of the services that contain the lower-case text `wanted`.
+ * The filter spares the problems and the findings, because this page has no banner for them.
  * @type {(view: ServiceView, wanted: string) => HTMLElement[]}
  */
 export function createServices({ services, findings }, wanted) {
-  /** @param {HTMLElement} node */
-  const matches = (node) => node.textContent?.toLowerCase().includes(wanted);
-  const items = [...createProblems(findings), ...findings.map(createFinding)].filter(matches);
-  const rows = sortByLevel(services).map(createRow).filter(matches);
+  const items = [...createProblems(findings), ...findings.map(createFinding)];
+  const rows = sortByLevel(services).map(createRow).filter((row) => row.textContent?.toLowerCase().includes(wanted));
 
   const nodes = [element('ul', { class: 'findings', 'aria-label': 'Faults and changes' }, ...items)];
   if (rows.length > 0) nodes.push(element('table', {}, createHead(COLUMNS), element('tbody', {}, ...rows)));

@@ -102,6 +102,7 @@ export class HostsView {
     const isOtherList = list !== previous?.list || before !== previous.before || this.#place.id !== previous.id;
     part('main').hidden = false;
     for (const link of part('lists').querySelectorAll('a')) link.setAttribute('aria-current', String(link.hash === `#${list}`));
+    if (list !== previous?.list) this.#filter.value = '';
     if (list !== 'rollouts') this.#overview = null;
     if (list !== 'services') this.#services = null;
     if (isOtherList) [this.#changes, this.#change] = [null, null];
@@ -197,6 +198,8 @@ export class HostsView {
 
   /** @type {(place: Place) => {nodes: HTMLElement[], summary: string} | null} */
   #createPage(place) {
+    if (place.id) return this.#change && createChangePage(this.#change, place);
+
     const wanted = this.#filter.value.trim().toLowerCase();
     let page;
     if (place.list === 'services') {
@@ -204,8 +207,6 @@ export class HostsView {
       const nodes = createServices(this.#services ?? { services: [], findings: [] }, wanted);
       if (this.#services) page = { nodes, summary: summarizeServices(this.#services) };
       else page = nodes.length > 0 ? { nodes, summary: '' } : null;
-    } else if (place.id) {
-      page = this.#change && createChangePage(this.#change, place);
     } else if (place.list === 'changes') {
       page = this.#changes && createChanges(this.#changes, place, wanted);
     } else {
@@ -213,7 +214,8 @@ export class HostsView {
       page = list && { nodes: this.#createContent(list, place, wanted), summary: list.summary };
     }
 
-    if (page?.nodes.length === 0) {
+    const isEmpty = wanted ? !page?.nodes.some((node) => node.matches('table')) : page?.nodes.length === 0;
+    if (page && isEmpty) {
       page.nodes.push(element('p', { class: 'empty' }, wanted ? 'Nothing matches the filter.' : EMPTY[place.list]));
     }
     return page;

@@ -50,7 +50,9 @@ function drawBanner() {
   const more = others.length > 0 ? ` (and ${formatCount(others.length)} more)` : '';
   const banner = /** @type {HTMLElement} */ (byId('problems'));
   banner.hidden = !first;
-  patch(banner, first ? [element('span', {}, first.finding), element('a', { href: '#services' }, `Show${more}`)] : []);
+
+  // The details after a semicolon are left to the first page, so that the banner stays short on a phone.
+  patch(banner, first ? [element('span', {}, first.finding.split('; ')[0]), element('a', { href: '#services' }, `Show${more}`)] : []);
 }
 
 /** Keeps the problems current; never returns. */

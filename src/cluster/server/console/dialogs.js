@@ -46,6 +46,7 @@ export async function createKey(directory) {
   showFields();
   setText(byId('create-directory'), directory);
   await ask('create', async () => {
+    if (name.value.startsWith('/')) throw new Error(`Leave out the leading slash, because the name is relative to ${directory}.`);
     if (name.value !== '' && !staysBelow(name.value)) throw new Error('No part of a name may be empty, "." or "..".');
 
     const form = { ...(isDirectory.checked ? { dir: 'true' } : { value: value.value }), ...toTtlFields(ttl.value) };

@@ -254,7 +254,8 @@ pub struct HistoryEntry {
     /// The state hooks that have failed with this change. Set only if the query names its ID.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failures: Vec<HookResult>,
-    /// The results of the event hooks, if a client has waited for them. Set only if the query asks for values.
+    /// The results of the event hooks, if a client has waited for them. Set only if the query
+    /// names the change's ID or asks for values.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub events: Vec<EventStatus>,
 }

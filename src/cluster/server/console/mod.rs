@@ -64,6 +64,7 @@ static FILES: &[File] = &[
     file!("secrets.js", JAVASCRIPT),
     file!("value.js", JAVASCRIPT),
     file!("change/api.js", JAVASCRIPT),
+    file!("change/events.js", JAVASCRIPT),
     file!("change/hooks.js", JAVASCRIPT),
     file!("change/page.js", JAVASCRIPT),
     file!("change/progress.js", JAVASCRIPT),

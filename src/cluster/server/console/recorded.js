@@ -26,6 +26,7 @@ import { showDifference } from './value.js';
  * @property {import('./outcome.js').Outcome} [outcome]
  * @property {string[]} [exceptOn] The faulty hosts, if the change is in force on all others.
  * @property {number} [undoneBy]
+ * @property {import('./change/events.js').EventStatus[]} [events]
  * @property {boolean} [isSecret]
  * @property {number} keyCount
  * @property {KeyDiff[]} keys

@@ -243,7 +243,7 @@ impl Store {
     }
 
     /// Converts a record to a history entry with its rollout outcome. Omits secret values unless the query asks for them.
-    fn describe_record(&self, record: AuditRecord, query: &HistoryQuery) -> HistoryEntry {
+    fn describe_record(&self, mut record: AuditRecord, query: &HistoryQuery) -> HistoryEntry {
         let is_secret = self.has_secret(record.api, &record.keys);
         let decided = self.records.state().changes.get(&record.id);
         let outcome = if record.action == Restart::ACTION {
@@ -253,9 +253,16 @@ impl Store {
             decided.map(|change| change.outcome.clone())
         };
 
+        // Leave the event hooks out of a plain list, because a change has a result for each host.
+        let mut events = Vec::new();
+        if query.values || query.id.is_some() {
+            events = std::mem::take(&mut record.events);
+        }
+
         let mut entry = HistoryEntry {
             is_secret,
             outcome,
+            events,
             undone_by: decided.and_then(|change| change.undone_by),
             ..to_entry(record, query.values)
         };
@@ -316,7 +323,6 @@ fn to_entry(mut record: AuditRecord, with_values: bool) -> HistoryEntry {
 
     if !with_values {
         record.keys.truncate(NAMED_MAX);
-        record.events = Vec::new();
     }
     for diff in &mut record.keys {
         if diff.is_restricted || !with_values {
@@ -349,7 +355,6 @@ fn to_entry(mut record: AuditRecord, with_values: bool) -> HistoryEntry {
         keys: record.keys,
         is_partial,
         not_restored: record.omissions,
-        events: record.events,
         ..HistoryEntry::default()
     }
 }

@@ -5,6 +5,7 @@ import { element, formatPlural } from '../dom.js';
 import { createLines, createMark } from '../hosts/elements.js';
 import { createAuthor, createDiff, createTime } from '../recorded.js';
 import { fromText, toDisplay } from '../v3/bytes.js';
+import { createEvents, summarizeEvents } from './events.js';
 import { createFailures, createHooks } from './hooks.js';
 import { createChangeLink, createOutcome, createProgress, linkChanges } from './progress.js';
 import { createCurrentValues } from './values.js';
@@ -40,6 +41,7 @@ export function createChangePage(details, place) {
     createFailures(details, change),
     details.values.length > 0 ? createSection('values', 'In the cluster now', createCurrentValues(change, details.values)) : null,
     progress.hooks.length > 0 && !successor ? createSection('hosts', 'Hosts', ...createHooks(details, place)) : null,
+    change.events ? createSection('events', 'Event hooks', ...createEvents(change.events, place)) : null,
     progress.lacksReports ? element('p', { class: 'hint' }, 'The member lacks the reports of some hosts, so hooks may be missing.') : null,
     createLeftovers(progress),
     createSection('diff', change.api === 'v3' ? 'v3 keys' : 'Keys', copyDiff(change)),
@@ -50,8 +52,12 @@ export function createChangePage(details, place) {
 
 /** @type {(change: RecordedChange) => Content[]} */
 function createHeading(change) {
-  const { id, time, action, message, file, undoes } = change;
-  const outcome = createOutcome(change) ?? createMark('unknown', 'no outcome: no hook watches these keys, or the change is too old');
+  const { id, time, action, message, file, undoes, events = [] } = change;
+  const outcomes = [createOutcome(change), summarizeEvents(events)].filter(Boolean);
+  if (outcomes.length === 0) {
+    outcomes.push(createMark('unknown', 'no outcome: no state hook watches these keys, or the change is too old'));
+  }
+
   /** @type {[string, Content | undefined][]} */
   const facts = [
     ['Time', createTime(time)],
@@ -65,7 +71,7 @@ function createHeading(change) {
     message ? element('p', { class: 'message' }, toDisplay(fromText(message))) : null,
     element('dl', { class: 'facts' }, ...facts.filter(([, fact]) => fact).map(([name, fact]) => (
       element('div', {}, element('dt', {}, name), element('dd', {}, fact))))),
-    element('p', { class: 'outcome', role: 'status' }, outcome),
+    element('p', { class: 'outcome', role: 'status' }, ...outcomes),
   ];
 }
 

@@ -23,6 +23,12 @@ type Check = fn(&Metrics) -> Option<Symptom>;
 
 const NO_LEADER: &str = "there is no leader";
 
+/// The remedies for keys that fill the quota, or nearly do.
+const QUOTA_ADVICE: &str = "measure a directory with 'etcdctl export --prefix DIRECTORY | wc -c', and delete keys with \
+     'etcdctl rm --recursive DIRECTORY' or 'etcdctl v3 del --prefix PREFIX' (v3 keys then need 'etcdctl v3 compact REVISION'); \
+     or set a larger ETCD_QUOTA_BACKEND_BYTES in /etc/default/etcd on all members, add memory if that limits the quota, \
+     and run 'systemctl restart etcd' on one member at a time";
+
 /// The checks of each member, with what is said if nothing is wrong with any of them.
 const CHECKS: [(&str, Check, &str); 9] = [
     ("alarms", alarms, "no alarm is active"),
@@ -468,15 +474,20 @@ fn alarms(metrics: &Metrics) -> Option<Symptom> {
     let active = metrics
         .all("oxetcd_alarm")
         .find(|alarm| alarm.number > 0.0)?;
-    let name = active.label("alarm").to_owned();
-    let advice = match name.as_str() {
-        "CORRUPT" => {
-            "compare /hash of all members, and restart the one that differs with an empty data directory"
-        }
-        "NOSPACE" => return Some(explain_no_space(metrics)),
-        _ => "docs/operate/monitoring.md describes it",
-    };
-    Some((Level::Problem, format!("alarm {name}"), advice))
+    Some(match active.label("alarm") {
+        "CORRUPT" => (
+            Level::Problem,
+            "alarm CORRUPT: its store differs from another member's".to_owned(),
+            "a member that differs from the majority repairs itself; with two members, compare their keys, and restart \
+             the faulty one with an empty data directory",
+        ),
+        "NOSPACE" => explain_no_space(metrics),
+        name => (
+            Level::Problem,
+            format!("alarm {name}"),
+            "docs/operate/monitoring.md describes it",
+        ),
+    })
 }
 
 /// Returns the effect and the cause of the alarm NOSPACE. That of the quota ends below nine tenths of it.
@@ -486,7 +497,8 @@ fn explain_no_space(metrics: &Metrics) -> Symptom {
     let history = metrics.number_or_0("oxetcd_v3_history_size_bytes");
     if end <= 0.0 || size < end {
         let text = "alarm NOSPACE: writes through this member are refused; its disk is full";
-        return (Level::Problem, text.to_owned(), "make room on the disk");
+        let advice = "make room on the disk of its data directory; 'du -xh -d 2 MOUNTPOINT | sort -h' finds the large folders";
+        return (Level::Problem, text.to_owned(), advice);
     }
 
     let (cause, advice) = if size - history < end {
@@ -499,13 +511,26 @@ fn explain_no_space(metrics: &Metrics) -> Symptom {
             "run that command; the alarm then ends by itself",
         )
     } else {
-        (
-            "the keys fill the quota".to_owned(),
-            "delete keys and compact old v3 versions, or raise -quota-backend-bytes on all members, and their memory if that limits the quota",
-        )
+        ("the keys fill the quota".to_owned(), QUOTA_ADVICE)
     };
-    let text = format!("alarm NOSPACE: writes that add data are refused; {cause}");
+    let sizes = describe_store_size(metrics);
+    let text = format!("alarm NOSPACE: writes that add data are refused; {sizes}; {cause}");
     (Level::Problem, text, advice)
+}
+
+#[expect(
+    clippy::cast_possible_truncation,
+    reason = "they are whole numbers of bytes"
+)]
+fn describe_store_size(metrics: &Metrics) -> String {
+    let size = metrics.number_or_0("oxetcd_store_size_bytes");
+    let quota = metrics.number_or_0("etcd_server_quota_backend_bytes");
+    format!(
+        "the store uses {}, which is {:.0} % of its quota of {}",
+        format_bytes(size as u64),
+        size / quota.max(1.0) * 100.0,
+        format_bytes(quota as u64)
+    )
 }
 
 fn disk_latency(metrics: &Metrics) -> Option<Symptom> {
@@ -548,8 +573,7 @@ fn quota_used(metrics: &Metrics) -> Option<Symptom> {
     }
 
     let text = format!("the store uses {:.0} % of its quota", used * 100.0);
-    let advice = "delete keys, compact old v3 revisions, or raise -quota-backend-bytes on all members, and their memory if that limits the quota";
-    (quota > 0.0 && used > 0.8).then_some((Level::Warning, text, advice))
+    (quota > 0.0 && used > 0.8).then_some((Level::Warning, text, QUOTA_ADVICE))
 }
 
 #[expect(

@@ -173,7 +173,12 @@ fn the_cause_of_no_space_is_named_with_its_remedy() {
             "11 % of the store, and 'etcdctl v3 compact 23'",
             "run",
         ),
-        (100, 5, "the keys fill the quota", "delete keys"),
+        (
+            98,
+            5,
+            "the store uses 98 B, which is 98 % of its quota of 100 B; the keys fill the quota",
+            "measure a directory with 'etcdctl export",
+        ),
         (50, 45, "its disk is full", "make room"),
     ] {
         let page = format!(

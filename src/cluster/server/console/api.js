@@ -14,7 +14,9 @@ export class ApiError extends Error {
 }
 
 /** Whether a write may have been applied despite this error: the member has not answered, or the cluster has not. */
-export const isInconclusive = (error) => error instanceof ApiError && [0, 500, 502, 503, 504].includes(error.status);
+export const isInconclusive = (error) => error instanceof ApiError
+  && [0, 500, 502, 503, 504].includes(error.status)
+  && !error.message.includes('the request was not carried out');
 
 /** Codes of errors that the page handles. */
 export const KEY_NOT_FOUND = 100;
@@ -104,7 +106,12 @@ export async function write(method, key, { form, ...parameters }) {
   const options = { method, headers: { 'Idempotency-Key': crypto.getRandomValues(new Uint32Array(4)).join('-') } };
   if (form) options.body = new URLSearchParams(form);
   const attempt = () => send(keyUrl(key, parameters), options);
-  const response = await attempt().catch((error) => (error.status === 0 ? attempt() : Promise.reject(error)));
+  const response = await attempt().catch((error) => {
+    if (error.status !== 0) throw error;
+    // A member that cannot serve the repetition tells nothing about the first attempt.
+    return attempt().catch((next) => Promise.reject(next.status >= 500 ? error : next));
+  });
+
   const event = await response.json();
   withDeadlines(event.node);
   return event;

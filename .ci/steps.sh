@@ -171,7 +171,7 @@ step_alerts() { counted tests/prometheus/run "$release"; }
 define console full release 'python3 chromium' 'the console in Chromium'
 step_console() {
   local suite
-  for suite in run v3 hosts changes faults; do counted env PROGRAMS="$release" "tests/console/$suite"; done
+  for suite in run v3 edits hosts changes faults alarms; do counted env PROGRAMS="$release" "tests/console/$suite"; done
 }
 
 define book full '' 'python3 chromium mdbook' 'the manual as a book, and its search in Chromium'

@@ -45,6 +45,9 @@ class Browser:
         self.last_id = 0
         self.session = None
         self.messages = []
+        # The types of the browser's own dialogs that the page has opened, and the answer to the next one.
+        self.questions = []
+        self.agrees = True
         targets = self.call('Target.getTargets')['targetInfos']
         target = next(target['targetId'] for target in targets if target['type'] == 'page')
         self.session = self.call('Target.attachToTarget', targetId=target, flatten=True)['sessionId']
@@ -56,17 +59,22 @@ class Browser:
         self.process.wait()
         shutil.rmtree(self.profile, ignore_errors=True)
 
-    def call(self, method, **parameters):
-        """Send one command and return its result; events that arrive before it are kept."""
+    def send(self, method, **parameters):
+        """Send one command, and return its id."""
         self.last_id += 1
         command = {'id': self.last_id, 'method': method, 'params': parameters}
         if self.session:
             command['sessionId'] = self.session
         os.write(self.commands, json.dumps(command).encode() + b'\0')
+        return self.last_id
+
+    def call(self, method, **parameters):
+        """Send one command and return its result; events that arrive before it are kept."""
+        sent = self.send(method, **parameters)
         deadline = time.monotonic() + 30
         while True:
             message = self.receive(deadline)
-            if message.get('id') != self.last_id:
+            if message.get('id') != sent:
                 self.note(message)
             elif 'error' in message:
                 raise Failed(f'{method}: {message["error"]["message"]}')
@@ -85,7 +93,7 @@ class Browser:
         return json.loads(message)
 
     def note(self, message):
-        """Keep what the browser's console would show."""
+        """Keep what the browser's console would show, and answer a dialog, which blocks the page."""
         event = message.get('params', {})
         if message.get('method') == 'Runtime.exceptionThrown':
             details = event['exceptionDetails']
@@ -95,6 +103,9 @@ class Browser:
         elif message.get('method') == 'Log.entryAdded':
             entry = event['entry']
             self.messages.append((entry['source'], f'{entry["text"]} {entry.get("url", "")}'))
+        elif message.get('method') == 'Page.javascriptDialogOpening':
+            self.questions.append(event['type'])
+            self.send('Page.handleJavaScriptDialog', accept=self.agrees)
 
     def problems(self):
         """Messages of the console, except that a request failed: the page handles those, and shows them."""
@@ -103,6 +114,9 @@ class Browser:
 
     def open(self, url):
         self.call('Page.navigate', url=url)
+        if url == 'about:blank':
+            # Wait until the old page is gone, because the next navigation is lost while that page asks about a draft.
+            self.wait('location.href === "about:blank"')
 
     def evaluate(self, expression):
         """The value of an expression in the page; promises are awaited."""

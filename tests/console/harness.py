@@ -44,6 +44,14 @@ def take_picture(page, name):
         page.screenshot(f'{folder}/{name}.png')
 
 
+def find_program():
+    program = os.path.abspath(os.path.join(os.environ.get('PROGRAMS', f'{ROOT}/target/release'), 'etcd'))
+    if not os.access(program, os.X_OK):
+        print(f'console: {program} is missing (cargo build --release)', file=sys.stderr)
+        sys.exit(2)
+    return program
+
+
 def find_chromium():
     if path := shutil.which('chromium'):
         return path
@@ -51,15 +59,15 @@ def find_chromium():
     sys.exit(2)
 
 
-def run_tests(cluster, page):
-    """Run all tests, and exit."""
+def run_tests(subject, page):
+    """Run all tests, and exit. `subject` is their cluster, or the program for tests that start their own."""
     failed = 0
     page.resize(1280, 800)
     for function in TESTS:
         started = time.monotonic()
         result = 'ok'
         try:
-            function(cluster, page)
+            function(subject, page)
         except Exception as error:  # noqa: BLE001 (the other tests still run)
             failed += 1
             frames = traceback.extract_tb(error.__traceback__)
@@ -73,11 +81,7 @@ def run_tests(cluster, page):
 @contextlib.contextmanager
 def start_page():
     """Start the cluster and the browser."""
-    program = os.path.abspath(os.path.join(os.environ.get('PROGRAMS', f'{ROOT}/target/release'), 'etcd'))
-    if not os.access(program, os.X_OK):
-        print(f'console: {program} is missing (cargo build --release)', file=sys.stderr)
-        sys.exit(2)
-    chromium = find_chromium()
+    program, chromium = find_program(), find_chromium()
     with tempfile.TemporaryDirectory(prefix='console-') as directory:
         cluster = Cluster(program, directory)
         page = Browser(chromium)

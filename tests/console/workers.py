@@ -27,7 +27,9 @@ class Worker(HookHost):
 
     def start_service(self, *announcer_options):
         """Start the hook `app`, and announce the service `web`, whose check prints the file `fault` and fails while that exists."""
-        self.configure(rollout={'at-once': 1}, command=f'echo {shlex.quote(HOSTILE)}; {COMMAND}').start()
+        # The file is private, so that it may still get its value after a test has made that secret.
+        template = {'dest': str(self.file), 'mode': '0600', 'inline': "{{ get('/config/app/value') }}"}
+        self.configure(rollout={'at-once': 1}, templates=[template], command=f'echo {shlex.quote(HOSTILE)}; {COMMAND}').start()
         self.spawn('announce', f'/services/web/{self.name}', f'{self.name}:8080', '--ttl', '60', '--check-interval', '1',
                    '--check', '! cat fault 2>/dev/null', *announcer_options)
         return self

@@ -1,17 +1,19 @@
 //! Compacts the v3 history automatically if no retention is configured.
 //!
-//! The leader proposes each compaction through the Raft log, so all members compact at the same
-//! revision, regardless of their own settings.
+//! Each compaction goes through the Raft log, so all members compact at the same revision,
+//! regardless of their own settings.
 
 use std::time::Duration;
 
 use tracing::info;
 
-use oxetcd_store::mvcc::{Keyspace, Revision};
-use oxetcd_store::{Alarm, ClusterTime, Store};
+use oxetcd_base::access::Principal;
+use oxetcd_store::mvcc::{self, Keyspace, Operation, Revision};
+use oxetcd_store::{ClusterTime, Store};
 
 use super::Core;
 use super::quota::LAG_BYTES;
+use crate::consensus::message::Forwarded;
 
 /// The fraction of the quota (1/64) that old v3 key versions must exceed before they are compacted
 /// to free space. Without this threshold, a nearly full store would be compacted after every write.
@@ -22,6 +24,9 @@ const QUOTA_SHARE_MIN: u64 = 64;
 /// The size of the v3 history above which compaction is urgent, if the store is also near its
 /// quota. The leader then compacts at once, instead of at the next heartbeat.
 const URGENT_BYTES: usize = LAG_BYTES / 4;
+
+/// The time after which a follower repeats its request for a compaction.
+const REQUEST_WAIT: Duration = Duration::from_secs(2);
 
 impl Core {
     /// Records whether the operator has configured a retention for the v3 history. A configured
@@ -97,12 +102,45 @@ impl Core {
         1 + 2 * behind
     }
 
-    /// Returns whether the old v3 versions must be compacted to stay within a member's quota.
+    /// Requests a compaction if this follower's old v3 versions are about to raise its alarm. The
+    /// leader does not know the quota of a member with less memory. Called once per tick.
+    pub(super) fn request_compaction(&mut self, now: Duration) {
+        if self.leads() || self.keeps_history || self.leader().is_none() {
+            return;
+        }
+
+        let due = self.applier.with_store(|store| {
+            let keyspace = store.keyspace();
+            // A leader with the same quota compacts long before this point.
+            let is_due = keyspace.past_bytes() > LAG_BYTES / 2
+                && store.size().bytes as u64 > self.find_quota(store)?
+                && keyspace.is_swept_to(keyspace.compacted());
+            if !is_due {
+                return None;
+            }
+            Some((keyspace.compacted(), halve(keyspace)?))
+        });
+        let Some((compacted, revision)) = due else {
+            return;
+        };
+        let is_in_flight = |(earlier, at): (Revision, Duration)| {
+            earlier == compacted && now.saturating_sub(at) < REQUEST_WAIT
+        };
+        if self.compaction_requested.is_some_and(is_in_flight) {
+            return;
+        }
+
+        info!(revision, "requesting a compaction to stay within the quota");
+        self.compaction_requested = Some((compacted, now));
+        let request = Forwarded {
+            id: self.writes.next_id(),
+            command: mvcc::encode(&Principal::Root, &Operation::Compact(revision)),
+        };
+        self.propose_or_forward(vec![request], now);
+    }
+
     fn needs_space(&self, store: &Store) -> bool {
-        // A member with less memory has a lower quota, of which the leader learns only by its alarm.
-        let is_counted = store.keyspace().past_bytes() > LAG_BYTES;
-        is_counted && store.write_stop() == Some(Alarm::Quota)
-            || (self.find_quota(store)).is_some_and(|quota| is_near_quota(store, quota))
+        (self.find_quota(store)).is_some_and(|quota| is_near_quota(store, quota))
     }
 }
 

@@ -126,6 +126,8 @@ pub struct Core {
     /// Whether the operator has configured an auto-compaction retention. If so, the core skips its
     /// default compaction of old v3 versions.
     keeps_history: bool,
+    /// The compacted revision and the time at which this follower last requested a compaction.
+    compaction_requested: Option<(Revision, Duration)>,
     /// The wall-clock time at which this process's monotonic clock read zero, if known.
     wall_clock: Option<WallTime>,
     peer_activity: members::PeerActivity,
@@ -218,6 +220,7 @@ impl Core {
             maintenance_proposed: None,
             maintained_revision: None,
             keeps_history: false,
+            compaction_requested: None,
             wall_clock: None,
             peer_activity: members::PeerActivity::new(now),
             full_quorum: missing_voters::FullQuorum::default(),
@@ -446,6 +449,7 @@ impl Core {
         self.watch_disk(now);
         self.report_missing_entries(now);
         self.maintain_quota();
+        self.request_compaction(now);
         self.maintain_alarms(now);
 
         let expired = self.writes.expire(now, self.raft_status.disk);

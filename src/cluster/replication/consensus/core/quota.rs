@@ -42,7 +42,8 @@ impl Core {
         }
 
         let (used, has_alarm) = self.applier.with_store(|store| {
-            let used = self.count_quota_bytes(store) + self.count_overhead(store);
+            // Count as a leader does, because this member may become the leader.
+            let used = count_bytes(store, self.keeps_history) + self.count_overhead(store);
             (used, store.write_stop() == Some(Alarm::Quota))
         });
         let needed = used + used / HEADROOM_DIVISOR;
@@ -75,22 +76,9 @@ impl Core {
         Some(configured.min(fitting.max(1)))
     }
 
-    /// Returns the store size to compare with the quota. Excludes up to [`LAG_BYTES`] of old v3 key
-    /// versions, if automatic compaction might be about to free them.
+    /// Returns the store size to compare with the quota.
     pub(super) fn count_quota_bytes(&self, store: &Store) -> u64 {
-        let keyspace = store.keyspace();
-        let allowance = if keyspace.is_swept_to(keyspace.revision()) {
-            // Only the tombstones of the last revision are left. No compaction can free them before
-            // another write, so they must not keep the alarm active.
-            usize::MAX
-        } else if self.keeps_history && self.leads() {
-            // The operator has configured how much v3 history to retain. That setting disables the
-            // default compaction by age and quota.
-            0
-        } else {
-            LAG_BYTES
-        };
-        (store.size().bytes - keyspace.past_bytes().min(allowance)) as u64
+        count_bytes(store, self.keeps_history && self.leads())
     }
 
     /// Returns the bytes that use up the capacity, and do not count towards the quota.
@@ -101,4 +89,20 @@ impl Core {
         let histories_max = self.settings.capacity.unwrap_or(u64::MAX) / 2;
         store.count_index_bytes() as u64 + histories.min(histories_max)
     }
+}
+
+/// Returns the store size without up to [`LAG_BYTES`] of old v3 key versions, if automatic compaction
+/// might be about to free them. `keeps_history` says that a configured retention disables that compaction.
+fn count_bytes(store: &Store, keeps_history: bool) -> u64 {
+    let keyspace = store.keyspace();
+    let allowance = if keyspace.is_swept_to(keyspace.revision()) {
+        // Only the tombstones of the last revision are left. No compaction can free them before
+        // another write, so they must not keep the alarm active.
+        usize::MAX
+    } else if keeps_history {
+        0
+    } else {
+        LAG_BYTES
+    };
+    (store.size().bytes - keyspace.past_bytes().min(allowance)) as u64
 }

@@ -234,3 +234,46 @@ fn tombstones_that_no_compaction_can_free_do_not_keep_the_alarm() {
     submit(&mut cluster.cores[0], &Operation::Compact(3));
     assert!(!has_alarm(&mut cluster));
 }
+
+#[test]
+fn the_headroom_of_a_follower_covers_the_history_that_it_retains_as_leader() {
+    let mut earlier = Cluster::with_store(3, &store_with(3, 0));
+    for _ in 0..3 {
+        overwrite(&mut earlier.cores[0], 1, 40_000);
+        earlier.run(u64::MAX);
+    }
+    let store = earlier.cores[0].applier.with_store(Store::clone);
+
+    let mut cluster = Cluster::with_store(3, &store);
+    cluster.cores[1].keep_history(true);
+    set_capacity(&mut cluster.cores[1], 100_000);
+    assert!(!has_alarm(&mut cluster));
+    assert!(cluster.cores[1].find_quota(&store) > Some(120_000));
+}
+
+#[test]
+fn a_follower_with_less_memory_has_the_history_compacted_before_its_alarm() {
+    let mut cluster = Cluster::with_store(3, &store_with(3, 0));
+    set_capacity(&mut cluster.cores[0], 2 << 30);
+    set_capacity(&mut cluster.cores[2], 8 << 20);
+    let read_compacted = |cluster: &Cluster| {
+        let leader = &cluster.cores[0];
+        leader
+            .applier
+            .with_store(|store| store.keyspace().compacted())
+    };
+    let start = read_compacted(&cluster);
+
+    // After the last write, the nine old versions have 36 MB.
+    for _ in 0..10 {
+        assert!(!has_alarm(&mut cluster));
+        assert_eq!(read_compacted(&cluster), start);
+        overwrite(&mut cluster.cores[0], 1, 4_000_000);
+        cluster.run(u64::MAX);
+        cluster.cores[0].raft.ping();
+        cluster.run(u64::MAX);
+        cluster.cores[2].request_compaction(NOW);
+    }
+    assert!(!has_alarm(&mut cluster));
+    assert!(read_compacted(&cluster) > start);
+}

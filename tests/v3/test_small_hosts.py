@@ -9,7 +9,6 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-
 from fixture.cgroups import MemoryCgroup
 from fixture.gateway import Gateway, Refused, encode, get_revision, to_range
 from fixture.members import Cluster

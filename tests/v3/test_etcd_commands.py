@@ -526,7 +526,9 @@ def test_a_restore_on_one_host_grows_by_member_add(is_upstream, start_cluster, p
     source = start_cluster(size=1, election_ms=500, is_upstream=is_upstream).members[0]
     pair = Pair(programs, upstream35, source.url)
     pair.succeed("put k saved")
-    assert pair.succeed(f"snapshot save {folder}/saved") == f"Snapshot saved at {folder}/saved\n"
+    # etcd's command prints the version that a server of 3.6 or later reports.
+    version = "" if is_upstream else "Server version 3.7.0\n"
+    assert pair.succeed(f"snapshot save {folder}/saved") == f"Snapshot saved at {folder}/saved\n{version}"
     source.stop()
     if is_upstream:
         copy = f"snapshot restore {source.directory}/member/snap/db --data-dir {folder}/copy"

@@ -6,6 +6,7 @@ import resource
 import signal
 import socket
 
+import pytest
 from fixture.gateway import get_revision
 from fixture.members import Member
 from fixture.memory import read_memory, read_peak, run_measured
@@ -90,12 +91,17 @@ def test_keys_at_the_end_of_a_long_log_are_not_set_aside(start_cluster, upstream
     assert "with 4 client keys" in member.read_log()
 
 
-def test_a_quota_above_the_memory_is_reported(start_cluster, programs):
-    for quota, level in ((1 << 50, "warning"), (MB, "ok")):
-        member = start_cluster(size=1, options=["-quota-backend-bytes", str(quota)]).members[0]
-        doctor = run("sh", "-c", '"$@" || true', "sh", programs / "etcdctl", "-C", member.client_url, "-o", "json", "doctor")
-        assert [found["level"] for found in json.loads(doctor) if found["check"] == "memory"] == [level]
-        assert (f"quota_bytes={quota} " in member.read_log()) == (level == "warning")
+@pytest.mark.parametrize("quota", [1 << 50, MB])
+def test_a_quota_above_the_memory_is_lowered(start_cluster, programs, quota):
+    member = start_cluster(size=1, options=["-quota-backend-bytes", str(quota)]).members[0]
+    lines = run("curl", "-s", f"{member.client_url}/metrics").splitlines()
+    metrics = dict(line.rsplit(" ", 1) for line in lines if not line.startswith("#"))
+    allowed = (float(metrics["oxetcd_memory_limit_bytes"]) - (96 << 20)) / 2
+    assert min(quota, allowed - MB) <= float(metrics["etcd_server_quota_backend_bytes"]) <= min(quota, allowed)
+    assert ("lowers the quota" in member.read_log()) == (quota > allowed)
+
+    doctor = run("sh", "-c", '"$@" || true', "sh", programs / "etcdctl", "-C", member.client_url, "-o", "json", "doctor")
+    assert [found["level"] for found in json.loads(doctor) if found["check"] == "memory"] == ["ok"]
 
 
 def test_a_burst_of_watchers_takes_at_most_8_kb_each(start_cluster):

@@ -184,6 +184,8 @@ scenario_client_takeover() {
 # On the way back, purging oxetcd leaves the hooks to the client package. Purging that too leaves only the operator's files.
 scenario_client_way_back() {
   local before
+  succeeds 'systemctl stop etcd'
+  put_back_etcd_files /var/lib/etcd/default
   succeeds 'apt-get install ./target/package/client/oxetcd-client_*.deb etcd-server'
   within 90 is_active h1 etcd-hooks
   is enabled host_run h1 systemctl is-enabled etcd-hooks

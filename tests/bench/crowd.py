@@ -57,7 +57,8 @@ def get(path):
 
 
 def put(path, value):
-    body = b"value=" + value
+    """A PUT with this value, or without one if it is None."""
+    body = b"" if value is None else b"value=" + value
     head = f"PUT {path} HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/x-www-form-urlencoded\r\n"
     return head.encode() + b"Content-Length: %d\r\n\r\n" % len(body) + body
 

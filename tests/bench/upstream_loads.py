@@ -7,13 +7,16 @@ Takes about half an hour, and needs a host that is otherwise idle.
 import argparse
 import contextlib
 import re
+import resource
 import sys
 import time
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Literal
 
-from options import ROOT, describe_run, parse
+from options import ROOT, describe_run, parse, prepare_etcd37_parser
 from results import Results
 from side import list_leader_first, prepare_cluster
 from tables import SIDES, median, median_with_spread, table
@@ -32,6 +35,8 @@ VALUES = "--key-size 16 --val-size 256"
 PUT = f"put {VALUES} --key-space-size 10000"
 LISTED_KEYS = 50_000
 
+Rating = Literal["rate", "latency", "duration"]
+
 
 @dataclass(frozen=True)
 class Load:
@@ -39,7 +44,7 @@ class Load:
     arguments: str
     members: Literal["all", "leader", "follower"] = "all"
     # A load is rated by the rate that it prints, by the latency of its events, or by its whole duration.
-    rating: Literal["rate", "latency", "duration"] = "rate"
+    rating: Rating = "rate"
 
 
 # The reads come first, so that they find exactly the keys of `FILL`.
@@ -75,17 +80,27 @@ def read_figures(output: str, label: str) -> list[float]:
     return [float(figure) for figure in re.findall(rf"^  {label}:\t(\S+)", output, re.MULTILINE)]
 
 
-def run_load(benchmark: Path, cluster: Cluster, load: Load) -> dict[str, float]:
-    """Return the speed of a load, and the CPU time of all members."""
+def read_client_cpu() -> float:
+    """Return the CPU time of all clients that have ended, in µs."""
+    used = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return (used.ru_utime + used.ru_stime) * 1e6
+
+
+def run_load(args: argparse.Namespace, cluster: Cluster, load: Load, endpoint: str | None = None) -> dict[str, float]:
+    """Return the speed of a load, and the CPU times of the servers and of `benchmark`. `endpoint` replaces the members."""
     leader, *followers = list_leader_first(cluster)
     members = {"all": [leader, *followers], "leader": [leader], "follower": followers[:1]}[load.members]
-    command = [benchmark, *load.arguments.split(), "--precise", "--endpoints", ",".join(member.url for member in members)]
+    command = [args.etcd37.with_name("benchmark"), *load.arguments.split(), "--precise"]
+    command += ["--endpoints", endpoint or ",".join(member.url for member in members)]
     if cluster.tls:
         command += ["--cacert", cluster.ca]
+    if cluster.login:
+        command += ["--user", ":".join(cluster.login)]
+    servers = SimpleNamespace(members=[*cluster.members, *filter(None, [cluster.worker])])
 
-    began = time.monotonic()
-    output, used = count_cpu(cluster, command)
-    duration = time.monotonic() - began
+    began, client_cpu = time.monotonic(), read_client_cpu()
+    output, used = count_cpu(servers, command)
+    duration, client_cpu = time.monotonic() - began, read_client_cpu() - client_cpu
     assert "Error distribution" not in output, f"{load.title} has failed:\n{output}"
 
     if load.rating == "latency":
@@ -95,60 +110,67 @@ def run_load(benchmark: Path, cluster: Cluster, load: Load) -> dict[str, float]:
         speed = 1 / duration
     else:
         speed = read_figures(output, "Requests/sec")[-1]
-    return {"speed": speed, "cpu": used["cpu"]}
+    return {"speed": speed, "cpu": used["cpu"], "client share": 100 * client_cpu / (client_cpu + used["cpu"])}
 
 
-def measure(args: argparse.Namespace, loads: list[Load], rounds: int, has_tls: bool) -> Results:
-    programs = {"oxetcd": args.programs / "etcd", "etcd": args.etcd37}
-    benchmark = args.etcd37.with_name("benchmark")
-    results = Results(f"{args.dir}/upstream-loads.json", {})
-
+@contextlib.contextmanager
+def start_clusters(args: argparse.Namespace, has_tls: bool = False) -> Iterator[dict[str, Cluster]]:
+    """Yield the running cluster of each side."""
     with contextlib.ExitStack() as stack:
         clusters = {}
-        for side, program in programs.items():
+        for side, program in {"oxetcd": args.programs / "etcd", "etcd": args.etcd37}.items():
             cluster = stack.enter_context(prepare_cluster(side, program, args.dir, has_tls=has_tls))
             clusters[side] = stack.enter_context(cluster)
-            run_load(benchmark, cluster, FILL)
+        yield clusters
 
-        for load in loads:
-            for turn in range(rounds):
-                # Alternate the sides, because the speed of a host varies.
-                for side in SIDES[:: 1 if turn % 2 else -1]:
-                    time.sleep(PAUSE_SECONDS)
-                    results.add(load.title, side, run_load(benchmark, clusters[side], load))
+
+def take_turns(args: argparse.Namespace, results: Results, title: str, run: Callable[[str], dict[str, float]]) -> None:
+    """Record the rounds of a load, unless `--only` leaves it out. `run` measures the side that it is given."""
+    if not re.search(args.only, title):
+        return
+    for turn in range(args.rounds):
+        # Alternate the sides, because the speed of a host varies.
+        for side in SIDES[:: 1 if turn % 2 else -1]:
+            time.sleep(PAUSE_SECONDS)
+            results.add(title, side, run(side))
+
+
+def measure_loads(args: argparse.Namespace, has_tls: bool) -> Results:
+    results = Results(f"{args.dir}/upstream-loads.json", {})
+    with start_clusters(args, has_tls) as clusters:
+        for cluster in clusters.values():
+            run_load(args, cluster, FILL)
+        for load in LOADS:
+            take_turns(args, results, load.title, lambda side, load=load: run_load(args, clusters[side], load))
     return results
 
 
-def format_table(plain: Results, secured: Results | None) -> str:
-    head = ["load", "speed, × etcd", "CPU time, × etcd"]
+def format_table(plain: Results, secured: Results | None = None) -> str:
+    head = ["load", "speed, × etcd", "CPU time, × etcd", "client's share, %"]
     if secured:
         head += ["speed with TLS", "CPU time with TLS"]
 
     rows = []
     for title in plain.works:
         row = [title, median_with_spread(plain.ratios(title, "speed", "etcd")), median(plain.ratios(title, "cpu", "etcd"))]
+        row.append(median(plain.get(title, "client share")))
         if secured:
             row += [median(secured.ratios(title, quantity, "etcd")) for quantity in ("speed", "cpu")]
         rows.append(row)
     return table(head, rows)
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
-    add = parser.add_argument
-    add("--programs", type=Path, default=ROOT / "target/release", help="folder with the programs of oxetcd")
-    add("--build", default="`cargo build --release`", help="how they were built, for the report")
-    add("--etcd37", type=Path, required=True, metavar="FILE", help="etcd 3.7, with `benchmark` beside it")
-    add("--only", default="", metavar="PATTERN", help="a regular expression for the titles of the loads")
-    add("--rounds", type=int, default=3, help="turns of each side for each load")
-    add("--no-tls", action="store_true", help="leave out the second run, with TLS")
-    add("--dir", type=Path, default=ROOT / "target", help="folder for data directories and raw results")
-    args = parse(parser)
+def measure(args: argparse.Namespace) -> str:
+    """Return the table of all loads."""
+    plain = measure_loads(args, has_tls=False)
+    return format_table(plain, None if args.no_tls else measure_loads(args, has_tls=True))
 
-    loads = [load for load in LOADS if re.search(args.only, load.title)]
-    plain = measure(args, loads, args.rounds, has_tls=False)
-    secured = None if args.no_tls else measure(args, loads, args.rounds, has_tls=True)
-    print(f"{format_table(plain, secured)}\n\n{describe_run(args)}")
+
+def main() -> None:
+    parser = prepare_etcd37_parser(__doc__)
+    parser.add_argument("--no-tls", action="store_true", help="leave out the second run, with TLS")
+    args = parse(parser)
+    print(f"{measure(args)}\n\n{describe_run(args)}")
 
 
 if __name__ == "__main__":

@@ -25,8 +25,14 @@ REFRESHES = 10_000
 
 
 def list_locks() -> list[Load]:
-    arguments = "stm --stm-locker lock --keys 1 --keys-per-txn 1 --total 400 --conns 10"
-    return [Load(f"one lock, {callers} callers", f"{arguments} --clients {callers}") for callers in CALLERS]
+    """Return the loads of one lock, which either the client's library or the server takes."""
+    arguments = "stm --keys 1 --keys-per-txn 1 --total 300 --conns 10"
+    lockers = {"in the client": "lock-client", "by the call Lock": "lock-rpc"}
+    return [
+        Load(f"a lock {manner}, {callers} callers", f"{arguments} --stm-locker {locker} --clients {callers}")
+        for manner, locker in lockers.items()
+        for callers in CALLERS
+    ]
 
 
 def list_calls(manner: str, rating: Rating = "rate") -> list[Load]:

@@ -62,8 +62,14 @@ async def keep_alive(member, ids):
                 await asyncio.sleep(RENEWAL_SECONDS)
 
         async def read():
-            while response := await stream.read():
-                due[response[LEASE_ID][0]] = time.monotonic() + TTL / 3
+            nonlocal stream
+            while True:
+                try:
+                    response = await stream.read()
+                    due[response[LEASE_ID][0]] = time.monotonic() + TTL / 3
+                except ConnectionError:
+                    # After an error, etcd's client opens another stream.
+                    stream = connection.open("Lease/LeaseKeepAlive")
 
         running = [tasks.create_task(task()) for task in (renew, read)]
         await call_for_each(ids, grant)

@@ -9,6 +9,7 @@ mod alarms;
 pub(super) mod apply;
 pub mod clock;
 mod commit_notifier;
+mod confirmers;
 mod disk;
 mod duplicates;
 mod elections;
@@ -99,6 +100,8 @@ pub struct Core {
     pipeline: pipeline::Pipeline,
     /// The leader's record of which commit index it has sent to each follower.
     commit_notifier: commit_notifier::CommitNotifier,
+    /// The voters that have helped to confirm a read of this leader, the most recent one first.
+    confirmers: VecDeque<u64>,
     /// Queued messages for peers. The next [`Work`] sends them, along with any new messages from
     /// the raft crate.
     outgoing: Vec<Message>,
@@ -213,6 +216,7 @@ impl Core {
             last_forwarded: BTreeMap::new(),
             pipeline: pipeline::Pipeline::default(),
             commit_notifier: commit_notifier::CommitNotifier::default(),
+            confirmers: VecDeque::new(),
             outgoing: Vec::new(),
             received: None,
             installing: None,
@@ -340,6 +344,7 @@ impl Core {
                 }
                 if raft.kind == RaftKind::HeartbeatResponse && self.leads() {
                     self.count_response(message.from, &mut raft);
+                    self.record_confirmer(message.from, &raft.context);
                 }
 
                 if !self.has_space_for_entries(&raft) {

@@ -22,7 +22,7 @@ impl Core {
             && let Some(context) = self.reads.start_query(term, now)
         {
             if self.leads() {
-                self.raft.read_index(context.to_vec());
+                self.ask_for_confirmation(&context);
             } else {
                 self.send_raft(leader, RaftMessage::read_index(term, context));
             }

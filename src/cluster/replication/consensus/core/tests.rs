@@ -203,6 +203,51 @@ fn a_linearizable_read_at_a_follower_needs_a_majority() {
 }
 
 #[test]
+fn a_leader_asks_only_a_quorum_to_confirm_a_read_until_one_of_them_fails() {
+    for size in [3, 5] {
+        let mut cluster = Cluster::new(size);
+        let begin_read = |cluster: &mut Cluster| {
+            let (response, receiver) = oneshot::channel();
+            cluster.cores[0].accept(DriverRequest::Barrier(response), NOW);
+            (finish_work(&mut cluster.cores[0]), receiver)
+        };
+        let read = |cluster: &mut Cluster, failed: u64| {
+            let (mut sent, receiver) = begin_read(cluster);
+            let asked = Vec::from_iter(sent.iter().map(|message| message.to.get()));
+            sent.retain(|message| message.to.get() != failed);
+            cluster.deliver(sent, size);
+            cluster.run(size);
+            (asked, receiver)
+        };
+
+        let (asked, mut first) = read(&mut cluster, 0);
+        assert_eq!(
+            (asked.len() as u64, first.try_recv()),
+            (size - 1, Ok(Ok(())))
+        );
+        let (quorum, mut second) = read(&mut cluster, 0);
+        assert_eq!(
+            (quorum.len() as u64, second.try_recv()),
+            (size / 2, Ok(Ok(())))
+        );
+
+        let failed = quorum[0];
+        let (_, mut delayed) = read(&mut cluster, failed);
+        assert!(delayed.try_recv().is_err());
+        cluster.cores[0].raft.ping();
+        let mut heartbeats = finish_work(&mut cluster.cores[0]);
+        heartbeats.retain(|message| message.to.get() != failed);
+        cluster.deliver(heartbeats, size);
+        cluster.run(size);
+        assert_eq!(delayed.try_recv(), Ok(Ok(())));
+
+        let (asked, mut later) = read(&mut cluster, failed);
+        assert!(!asked.contains(&failed));
+        assert_eq!(later.try_recv(), Ok(Ok(())));
+    }
+}
+
+#[test]
 fn only_a_sole_member_with_a_settled_disk_skips_ticks() {
     let later = NOW + Duration::from_secs(1);
     for size in [1, 3] {

@@ -2,7 +2,7 @@
 //!
 //! A separate notification costs two messages per write and follower. The leader therefore waits
 //! briefly for the next append, which carries the commit index anyway. A follower is notified at
-//! once only if its clients are waiting for the commit.
+//! once if its clients are waiting for the commit, or if writes are too rare for that wait to pay.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,6 +22,12 @@ pub(super) struct CommitNotifier {
     followers: BTreeMap<u64, SentCommit>,
     /// The deadline for sending the latest commit index to the followers that do not have it yet.
     due: Option<Duration>,
+    /// The highest commit index so far.
+    committed: u64,
+    /// The time of the last commit, until new entries follow it.
+    committed_at: Option<Duration>,
+    /// Whether the last entries came too late to carry the commit index before them.
+    are_writes_rare: bool,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -52,6 +58,16 @@ impl CommitNotifier {
         told.committed = told.committed.max(committed);
     }
 
+    /// Records the leader's commit index, and whether it sends new entries now.
+    fn observe(&mut self, committed: u64, has_entries: bool, now: Duration) {
+        if committed > self.committed {
+            (self.committed, self.committed_at) = (committed, Some(now));
+        }
+        if has_entries && let Some(since) = self.committed_at.take() {
+            self.are_writes_rare = now.saturating_sub(since) >= DELAY_MAX;
+        }
+    }
+
     /// Returns the followers that must be sent the commit index `committed` now, and marks them as
     /// notified.
     fn take_due(
@@ -60,7 +76,7 @@ impl CommitNotifier {
         committed: u64,
         now: Duration,
     ) -> Vec<u64> {
-        let is_late = self.due.is_some_and(|due| now >= due);
+        let is_late = self.are_writes_rare || self.due.is_some_and(|due| now >= due);
         let mut due = Vec::new();
         let mut all_notified = true;
 
@@ -96,14 +112,17 @@ impl Core {
         }
 
         let raft = &mut self.raft.raft;
+        let mut has_entries = false;
         for message in &raft.msgs {
             if message.get_msg_type() == MessageType::MsgAppend {
+                has_entries |= !message.entries.is_empty();
                 self.commit_notifier.sent(message.to, message.commit);
             }
         }
 
         let me = raft.id;
         let committed = raft.raft_log.committed;
+        self.commit_notifier.observe(committed, has_entries, now);
         let followers = raft.prs().iter().map(|(id, _)| *id).filter(|id| *id != me);
         for follower in self.commit_notifier.take_due(followers, committed, now) {
             raft.send_append(follower);
@@ -130,6 +149,19 @@ mod tests {
         assert!(take_due(&mut told, 11, MS).is_empty());
         told.awaits(3, 12);
         assert_eq!(take_due(&mut told, 12, MS), [3]);
+    }
+
+    #[test]
+    fn all_are_told_at_once_while_writes_are_rare() {
+        let mut told = CommitNotifier::default();
+        told.observe(10, false, MS);
+        told.observe(10, true, 20 * MS);
+        told.observe(11, false, 21 * MS);
+        assert_eq!(take_due(&mut told, 11, 21 * MS), [2, 3]);
+
+        told.observe(11, true, 21 * MS + DELAY_MAX / 2);
+        told.observe(12, false, 22 * MS);
+        assert!(take_due(&mut told, 12, 22 * MS).is_empty());
     }
 
     #[test]

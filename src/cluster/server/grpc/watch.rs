@@ -180,10 +180,15 @@ impl Session {
     fn with_events(&mut self, id: WatchId, header: Header, events: &[WatchEvent]) -> WatchResponse {
         let may_split = self.open.get(&id).is_some_and(|(_, may_split)| *may_split);
         let (mut response, mut bytes) = (self.about(id, header), 0);
+        if !may_split {
+            response.events = events.iter().map(to_event).collect();
+            return response;
+        }
+
         for event in events.iter().map(to_event) {
             // With its tag and its length.
             let length = event.encoded_len() + 4;
-            if may_split && bytes > 0 && bytes + length > self.call.service.limits.request_bytes {
+            if bytes > 0 && bytes + length > self.call.service.limits.request_bytes {
                 response.fragment = true;
                 let next = self.about(id, header);
                 (self.fragments).push_back(std::mem::replace(&mut response, next));

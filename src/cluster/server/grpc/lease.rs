@@ -1,5 +1,6 @@
 //! The Lease service.
 
+use std::future::poll_fn;
 use std::task::{Context, Poll, ready};
 
 use futures_util::future::BoxFuture;
@@ -81,7 +82,21 @@ pub(super) async fn keep_alive(
         committing: FuturesOrdered::new(),
         responding: None,
     };
-    Ok(stream::poll_fn(move |context| renewals.poll_next(context)).boxed())
+
+    // Many clients open a stream for each renewal. If it has already arrived, send the headers with
+    // its response, as etcd does, which spares both sides a wakeup.
+    let has_request = poll_fn(|context| {
+        renewals.read_requests(context);
+        Poll::Ready(!renewals.waiting.is_empty())
+    });
+    let has_request = has_request.await;
+    let mut responses = stream::poll_fn(move |context| renewals.poll_next(context));
+    let first = if has_request {
+        responses.next().await
+    } else {
+        None
+    };
+    Ok(stream::iter(first).chain(responses).boxed())
 }
 
 impl KeepAlive {

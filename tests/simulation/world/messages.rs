@@ -106,7 +106,7 @@ impl World {
                     .for_each(|forwarded| self.trace.add(forwarded.id.sequence));
             }
             Body::StoreHash { index, hash } => self.trace.add(index ^ hash),
-            Body::Leases(LeaseMessage::Queries(queries)) => {
+            Body::Leases(LeaseMessage::Queries(_, queries)) => {
                 (queries.iter()).for_each(|query| self.trace.add(query.number));
             }
             Body::Leases(LeaseMessage::Responses(responses)) => {

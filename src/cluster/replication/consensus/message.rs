@@ -44,7 +44,8 @@ pub enum Body {
 /// A message about the leases whose deadlines the leader keeps.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeaseMessage {
-    Queries(Vec<LeaseQuery>),
+    /// The sender's term, and its queries.
+    Queries(u64, Vec<LeaseQuery>),
     Responses(Vec<LeaseResponse>),
 }
 

@@ -33,12 +33,17 @@ impl Core {
         let Some(leader) = self.leader() else {
             return;
         };
+        if !self.is_term_on_disk() {
+            return;
+        }
+
         loop {
             let queries = self.lease_queries.take_unsent(QUERIES_MAX, now);
             if queries.is_empty() {
                 return;
             }
-            self.send_lease_message(leader, LeaseMessage::Queries(queries), now);
+            let message = LeaseMessage::Queries(self.term(), queries);
+            self.send_lease_message(leader, message, now);
         }
     }
 
@@ -49,11 +54,17 @@ impl Core {
         now: Duration,
     ) {
         match message {
-            LeaseMessage::Queries(queries) if self.leads() => {
-                self.await_confirmation(from, queries, now);
-            }
             // Drop the queries, because this member does not lead. The sender retries with the new leader.
-            LeaseMessage::Queries(_) => {}
+            LeaseMessage::Queries(..) if !self.leads() => {}
+            LeaseMessage::Queries(term, queries) => {
+                let is_applied = self.applied_index() >= self.raft.raft.raft_log.committed;
+                if is_applied && self.is_confirmed_by(from, term) {
+                    let responses = self.execute_lease_queries(&queries, now);
+                    self.send_lease_message(from, LeaseMessage::Responses(responses), now);
+                } else {
+                    self.await_confirmation(from, queries, now);
+                }
+            }
             LeaseMessage::Responses(responses) => self.lease_queries.complete(responses),
         }
     }

@@ -74,10 +74,7 @@ impl Core {
         }
 
         if let Some(entry) = message.entries.pop() {
-            if self.knows_commit() && self.is_majority_with(from) {
-                // Respond at once. The leader and this follower form a majority, so a newer leader
-                // would need a vote from one of them. The query shows that the follower is still in
-                // this term.
+            if self.is_confirmed_by(from, message.term) {
                 self.respond_to_query(from, self.raft.raft.raft_log.committed, entry.data)
             } else {
                 self.reads.add_query(from, entry.data)
@@ -117,8 +114,18 @@ impl Core {
 
     /// Returns whether the current term is on disk. Messages must not carry the term before then,
     /// because this member would forget the term in a crash.
-    fn is_term_on_disk(&self) -> bool {
+    pub(super) fn is_term_on_disk(&self) -> bool {
         self.hard_state.term == self.term() && !self.pending_readies.has_vote()
+    }
+
+    /// Returns whether a query that `follower` has sent in `term` confirms this leader without a round
+    /// of heartbeats. If the two form a majority, a newer leader would need a vote from one of them,
+    /// and the query shows that the follower was still in this term.
+    pub(super) fn is_confirmed_by(&self, follower: MemberId, term: u64) -> bool {
+        follower != self.settings.member
+            && term == self.term()
+            && self.knows_commit()
+            && self.is_majority_with(follower)
     }
 
     fn is_majority_with(&self, other: MemberId) -> bool {

@@ -29,7 +29,7 @@ const LEASE_BYTES_MAX: usize = 1 + 8 + 8;
 pub(super) fn weight(message: &LeaseMessage) -> usize {
     let weigh = |leases: usize| RESPONSE_BYTES_MIN + leases * LEASE_BYTES_MAX;
     match message {
-        LeaseMessage::Queries(queries) => (queries.iter())
+        LeaseMessage::Queries(_, queries) => (queries.iter())
             .map(|query| match &query.request {
                 LeaseRequest::Renew(renewals) => weigh(renewals.leases.len()),
                 LeaseRequest::Inspect(ids) => weigh(ids.len()),
@@ -44,8 +44,9 @@ pub(super) fn weight(message: &LeaseMessage) -> usize {
 /// Appends the body of a message about leases.
 pub(super) fn put(message: &LeaseMessage, out: &mut BytesMut) {
     match message {
-        LeaseMessage::Queries(queries) => {
+        LeaseMessage::Queries(term, queries) => {
             out.put_u8(QUERIES);
+            out.put_u64_le(*term);
             put_length(queries.len(), out);
             queries.iter().for_each(|query| put_query(query, out));
         }
@@ -92,7 +93,11 @@ fn put_response(response: &LeaseResponse, out: &mut BytesMut) {
 /// Decodes what [`put`] wrote.
 pub(super) fn read(cursor: &mut Cursor) -> Result<LeaseMessage, Malformed> {
     match cursor.u8()? {
-        QUERIES => read_list(cursor, QUERY_BYTES_MIN, read_query).map(LeaseMessage::Queries),
+        QUERIES => {
+            let term = cursor.u64()?;
+            let queries = read_list(cursor, QUERY_BYTES_MIN, read_query)?;
+            Ok(LeaseMessage::Queries(term, queries))
+        }
         RESPONSES => {
             read_list(cursor, RESPONSE_BYTES_MIN, read_response).map(LeaseMessage::Responses)
         }

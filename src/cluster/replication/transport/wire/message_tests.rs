@@ -147,7 +147,8 @@ fn any_lease_message() -> impl Strategy<Value = LeaseMessage> {
     });
 
     prop_oneof![
-        vec(query, 0..3).prop_map(LeaseMessage::Queries),
+        (any::<u64>(), vec(query, 0..3))
+            .prop_map(|(term, queries)| LeaseMessage::Queries(term, queries)),
         vec(response, 0..3).prop_map(LeaseMessage::Responses),
     ]
 }

@@ -49,7 +49,7 @@ impl Backup {
     ///
     /// [`BackupError`].
     pub fn read_from(path: &Path, input: impl Input) -> Result<Self, BackupError> {
-        let mut decoder = Decoder::new(HistoryLimits::default());
+        let mut decoder = Decoder::offline(HistoryLimits::default());
         let (meta, bytes) = read(path, input, |chunk| decoder.feed(chunk))?;
         let mut store = decoder
             .finish()

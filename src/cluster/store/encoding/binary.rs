@@ -58,18 +58,20 @@ pub struct Reader<'a> {
 impl<'a> Reader<'a> {
     /// Creates a reader that copies decoded values out of `bytes`.
     pub fn new(bytes: &'a [u8]) -> Self {
-        Self {
-            rest: bytes,
-            shared: None,
-        }
+        Self::within(bytes, None)
     }
 
     /// Creates a zero-copy reader. Each decoded [value](Reader::value) is a slice of `bytes`, and
     /// keeps the whole buffer in memory.
     pub(crate) fn sharing(bytes: &'a Bytes) -> Self {
+        Self::within(bytes, Some(bytes))
+    }
+
+    /// Creates a reader that is zero-copy if `shared` is given, of which `bytes` must then be a part.
+    pub(crate) fn within(bytes: &'a [u8], shared: Option<&'a Bytes>) -> Self {
         Self {
             rest: bytes,
-            shared: Some(bytes),
+            shared,
         }
     }
 
@@ -143,14 +145,18 @@ impl<'a> Reader<'a> {
         self.take(length)
     }
 
-    /// Reads a length-prefixed byte string. Copies the bytes unless the reader was created with
-    /// [`sharing`](Reader::sharing).
+    /// Reads a length-prefixed byte string. Copies the bytes unless the reader is zero-copy.
     pub(crate) fn value(&mut self) -> Result<Bytes, Malformed> {
         let value = self.bytes()?;
-        Ok(match self.shared {
+        Ok(self.keep(value))
+    }
+
+    /// Turns a result of [`bytes`](Reader::bytes) into one of [`value`](Reader::value).
+    pub(crate) fn keep(&self, value: &[u8]) -> Bytes {
+        match self.shared {
             Some(all) => all.slice_ref(value),
             None => Bytes::copy_from_slice(value),
-        })
+        }
     }
 
     /// Reads a length-prefixed UTF-8 string.

@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use bytes::{Buf, Bytes};
+
 use oxetcd_base::cluster::ClusterVersion;
 
 use super::super::codec::{alarm, member};
@@ -104,7 +106,7 @@ enum Expected {
 /// - [`ImageError::Malformed`]: the input is not the result of [`encode`](super::encode()).
 pub fn decode(image: &[u8], limits: HistoryLimits) -> Result<Store, ImageError> {
     let mut decoder = Decoder::new(limits);
-    let rest = decoder.read(image)?;
+    let rest = decoder.read(image, None)?;
     decoder.pending.extend_from_slice(rest);
     decoder.finish()
 }
@@ -154,6 +156,15 @@ impl Decoder {
         }
     }
 
+    /// Creates a faster decoder for a store that will not serve, such as that of a backup.
+    ///
+    /// The store's v3 keys and values are slices of large buffers, so deleting one frees no memory.
+    pub fn offline(limits: HistoryLimits) -> Self {
+        let mut decoder = Self::new(limits);
+        decoder.v3.unindexed_base = Some(Vec::new());
+        decoder
+    }
+
     /// Decodes the next chunk of the image.
     ///
     /// # Errors
@@ -162,9 +173,14 @@ impl Decoder {
     pub fn feed(&mut self, chunk: &[u8]) -> Result<(), ImageError> {
         let mut pending = std::mem::take(&mut self.pending);
         pending.extend_from_slice(chunk);
-        let left = self.read(&pending)?.len();
-        pending.drain(..pending.len() - left);
-        self.pending = pending;
+        let mut pending = Bytes::from(pending);
+
+        let is_offline = self.v3.unindexed_base.is_some();
+        let left = self.read(&pending, is_offline.then_some(&pending))?.len();
+
+        // The conversion reuses the buffer unless the store refers to it.
+        pending.advance(pending.len() - left);
+        self.pending = pending.into();
         Ok(())
     }
 
@@ -188,8 +204,13 @@ impl Decoder {
         }
     }
 
-    /// Decodes all complete records in `bytes`, and returns the remaining bytes.
-    fn read<'a>(&mut self, mut bytes: &'a [u8]) -> Result<&'a [u8], ImageError> {
+    /// Decodes all complete records in `bytes`, and returns the remaining bytes. If they are
+    /// also given as `shared`, decoded values are slices of that buffer.
+    fn read<'a>(
+        &mut self,
+        mut bytes: &'a [u8],
+        shared: Option<&Bytes>,
+    ) -> Result<&'a [u8], ImageError> {
         if matches!(self.next, Expected::Magic) {
             let Some((version, rest)) = preamble(bytes)? else {
                 return Ok(bytes);
@@ -209,14 +230,14 @@ impl Decoder {
             let Ok(record) = reader.take(length) else {
                 break;
             };
-            self.record(record)?;
+            self.record(record, shared)?;
             bytes = &bytes[bytes.len() - reader.left()..];
         }
         Ok(bytes)
     }
 
-    fn record(&mut self, record: &[u8]) -> Result<(), Malformed> {
-        let mut reader = Reader::new(record);
+    fn record(&mut self, record: &[u8], shared: Option<&Bytes>) -> Result<(), Malformed> {
+        let mut reader = Reader::within(record, shared);
         let layout = Layout::of(self.store.version);
         self.next = match self.next {
             Expected::Magic | Expected::Head => {

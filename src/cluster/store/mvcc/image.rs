@@ -201,9 +201,14 @@ pub(crate) struct Decoder {
     revision: Revision,
     /// The changes decoded so far for that revision.
     changes: Vec<Change>,
+    /// Whether any version has a lease. Otherwise the end needs no visit of every key.
+    has_leased_keys: bool,
     /// If set, the decoder only verifies the snapshot. It then counts the keys and leases here,
     /// instead of storing them.
     pub(crate) tally: Option<Tally>,
+    /// If set, the decoder indexes all versions by key at the end, instead of one by one. Until
+    /// then, this holds the versions that predate the retained revisions.
+    pub(crate) unindexed_base: Option<Vec<Arc<KeyValue>>>,
 }
 
 /// The numbers of live keys and of leases decoded from a snapshot so far.
@@ -275,7 +280,7 @@ impl Decoder {
         let key = reader.bytes()?;
         let current = self.state.keyspace.versions.live.get(key);
         let version = KeyValue {
-            key: current.map_or_else(|| Bytes::copy_from_slice(key), |known| known.key.clone()),
+            key: current.map_or_else(|| reader.keep(key), |known| known.key.clone()),
             value: reader.value()?,
             create_revision: integer(reader)?,
             mod_revision: integer(reader)?,
@@ -302,10 +307,18 @@ impl Decoder {
             return Ok(());
         }
 
+        self.has_leased_keys |= version.lease != 0;
         let change = Change::from(version);
-        keyspace.insert(change.at(revision));
+        if self.unindexed_base.is_some() {
+            keyspace.add_to_hash(change.at(revision));
+        } else {
+            keyspace.insert(change.at(revision));
+        }
+
         if !is_base {
             self.changes.push(change);
+        } else if let Some(base) = &mut self.unindexed_base {
+            base.push(change.at(revision).to_shared());
         }
         Ok(())
     }
@@ -320,11 +333,12 @@ impl Decoder {
     fn end(&mut self, hash: u64) -> Result<State, Malformed> {
         self.end_revision();
         let mut state = std::mem::take(&mut self.state);
-        for (key, version) in &state.keyspace.versions.live {
-            if version.lease != 0 && state.leases.get(version.lease).is_none() {
-                return Err(Malformed("a v3 key has an unknown lease"));
-            }
-            state.leases.move_key(key, 0, version.lease);
+        if let Some(base) = self.unindexed_base.take() {
+            check(state.keyspace.index_all(&base))?;
+        }
+
+        if self.has_leased_keys && !state.attach_keys_to_leases() {
+            return Err(Malformed("a v3 key has an unknown lease"));
         }
 
         let expected = match &self.tally {

@@ -14,6 +14,7 @@ use oxetcd_base::access::ranges::KeyRange;
 use super::Error;
 use super::blocks::Blocks;
 use super::past::Past;
+use super::sort::{Keyed, sort};
 use super::version::{Changes, KeyValue, Revision, Version};
 use crate::ClusterTime;
 
@@ -320,8 +321,8 @@ impl Keyspace {
 
     /// Adds the newest version of a key, and returns the version that it replaces. Call [`Keyspace::commit`] afterwards.
     pub(super) fn insert(&mut self, version: Version<'_>) -> Option<Arc<KeyValue>> {
-        let (hash, bytes) = version.expand(|version| (version.hash(), version.bytes()));
-        self.hash = self.hash.wrapping_add(hash);
+        self.add_to_hash(version);
+        let bytes = version.expand(KeyValue::bytes);
 
         let Versions { live, past } = &mut self.versions;
         let key = version.key();
@@ -353,6 +354,51 @@ impl Keyspace {
             }
         }
         previous
+    }
+
+    pub(super) fn add_to_hash(&mut self, version: Version<'_>) {
+        self.hash = self.hash.wrapping_add(version.expand(KeyValue::hash));
+    }
+
+    /// Fills the empty maps of versions with `base` and then with the recorded changes, as
+    /// [`Keyspace::insert`] would, but leaves the hash as it is. Returns false if `base` has a key twice.
+    ///
+    /// Sorting the versions and building each map once is several times faster than inserting them.
+    pub(super) fn index_all(&mut self, base: &[Arc<KeyValue>]) -> bool {
+        let changes = self.changes.iter();
+        let changes = changes.flat_map(|(revision, changes)| changes.versions(*revision));
+        let all = base.iter().map(Version::Put).chain(changes);
+        let sorted = sort(all.map(|version| (version.key().as_ref(), version)));
+
+        let mut is_base_distinct = true;
+        let mut pasts = Vec::new();
+        let live = sorted.chunk_by(Keyed::has_same_key).filter_map(|history| {
+            let second = history.get(1);
+            is_base_distinct &= second.is_none_or(|second| second.item.revision() >= self.swept);
+
+            let (newest, older) = history.split_last()?;
+            let (current, ended) = match newest.item {
+                Version::Put(put) => (Some(put), older),
+                Version::Tombstone(..) => (None, history),
+            };
+            if !ended.is_empty() {
+                let mut past = Past::EMPTY;
+                for version in ended {
+                    self.past_bytes += version.item.expand(KeyValue::bytes);
+                    past.push(version.item);
+                }
+                pasts.push((newest.item.key(), past));
+            }
+
+            let current = current?;
+            self.live_bytes += current.bytes();
+            Some((current.key.clone(), current.clone()))
+        });
+
+        self.versions.live = live.collect();
+        let pasts = pasts.into_iter().map(|(key, past)| (key.clone(), past));
+        self.versions.past = pasts.collect();
+        is_base_distinct
     }
 
     /// Commits `changes`, the key versions that were just inserted, as the next revision. Also
@@ -524,6 +570,8 @@ impl Keyspace {
         let past = self.versions.past.iter();
         past.filter_map(|(key, versions)| versions.get(key, 0))
             .chain(self.versions.live.values().map(Version::Put))
+            // Before the first sweep there are none, so spare the visit of every key.
+            .take_while(|_| self.swept > 0)
             .filter(|version| version.revision() < self.swept)
     }
 

@@ -48,11 +48,8 @@ impl Store {
             }
         }
 
-        for (key, version) in &keyspace.versions.live {
-            if version.lease != 0 && state.leases.get(version.lease).is_none() {
-                return Err(Error::LeaseNotFound);
-            }
-            state.leases.move_key(key, 0, version.lease);
+        if !state.attach_keys_to_leases() {
+            return Err(Error::LeaseNotFound);
         }
         Ok(())
     }

@@ -7,6 +7,7 @@
 //! - `authorize`: permission checks.
 //! - `version`, `past`: how the versions of a key are stored.
 //! - `keyspace`: the versions of all keys, and compaction.
+//! - `sort`: sorting many versions by key.
 //! - `range`: range reads.
 //! - `lease`: leases and their deadlines.
 //! - `keeper`: the leader's decisions on renewals without the log, and on expiries.
@@ -34,6 +35,7 @@ mod past;
 mod range;
 mod renewals;
 mod request;
+mod sort;
 #[cfg(test)]
 mod tests;
 mod txn;
@@ -91,6 +93,17 @@ impl State {
     pub(super) fn skip_to(&mut self, revision: Revision) {
         self.keyspace.skip_to(revision);
         self.leases.allow_extensions();
+    }
+
+    /// Attaches each key of a newly loaded keyspace to its lease. Returns false if a lease is missing.
+    fn attach_keys_to_leases(&mut self) -> bool {
+        for (key, version) in &self.keyspace.versions.live {
+            if version.lease != 0 && self.leases.get(version.lease).is_none() {
+                return false;
+            }
+            self.leases.move_key(key, 0, version.lease);
+        }
+        true
     }
 
     /// Removes the v3 permissions of a deleted role.

@@ -17,6 +17,7 @@ use oxetcd_base::access::ranges::{KeyRange, Permission};
 
 use super::*;
 use crate::codec::decode_entry;
+use crate::image::{Decoder, ImageError};
 use crate::{Alarm, AlarmChange, ClusterTime, HistoryLimits, LogEntry, Stamped, WallTime};
 
 const LIMITS: HistoryLimits = HistoryLimits {
@@ -143,6 +144,13 @@ impl Run {
     fn image(&self) -> Vec<u8> {
         crate::image::encode(&self.store).flatten().collect()
     }
+}
+
+/// Decodes an image as the reader of a backup does, in chunks that split its records.
+fn decode_offline(image: &[u8]) -> Result<Store, ImageError> {
+    let mut decoder = Decoder::offline(LIMITS);
+    image.chunks(23).try_for_each(|chunk| decoder.feed(chunk))?;
+    decoder.finish()
 }
 
 fn span(key: &str, end: &str) -> KeyRange {
@@ -616,7 +624,10 @@ fn operations() -> impl Strategy<Value = Operation> {
 proptest! {
     /// A key may change several times in one revision.
     #[test]
-    fn the_past_stays_as_it_was_also_in_an_image(all in prop::collection::vec(operations(), 0..40)) {
+    fn the_past_stays_as_it_was_also_in_an_image(
+        all in prop::collection::vec(operations(), 0..40),
+        is_offline: bool,
+    ) {
         let mut run = Run::new();
         let mut past = std::collections::BTreeMap::new();
         for operation in all {
@@ -627,7 +638,12 @@ proptest! {
             let mut inspector = crate::image::Inspector::default();
             prop_assert_eq!(inspector.feed(&image), Ok(()));
             prop_assert_eq!(inspector.finish(), Ok(run.store.outline()));
-            run.store = crate::image::decode(&image, LIMITS).expect("an image");
+            let decoded = if is_offline {
+                decode_offline(&image)
+            } else {
+                crate::image::decode(&image, LIMITS)
+            };
+            run.store = decoded.expect("an image");
             prop_assert_eq!((run.image(), run.store.hash(), run.store.size()), (image, hash, size));
         }
         for (revision, keys) in past.split_off(&run.store.keyspace().compacted()) {
@@ -655,9 +671,44 @@ proptest! {
         prop_assert!(crate::image::decode(&image, LIMITS).is_ok());
         prop_assert!(crate::image::decode(&image[..at.index(image.len())], LIMITS).is_err());
         *at.get_mut(&mut image) = byte;
-        let _ = crate::image::decode(&image, LIMITS);
+        let describe = |store: Store| (store.hash(), store.size());
+        let online = crate::image::decode(&image, LIMITS).ok();
+        prop_assert_eq!(decode_offline(&image).ok().map(describe), online.map(describe));
         let mut inspector = crate::image::Inspector::default();
         let _ = inspector.feed(&image).and_then(|()| inspector.finish());
+    }
+}
+
+#[test]
+fn an_image_with_the_right_hash_is_refused_for_a_repeated_key_or_a_missing_lease() {
+    let version = |mod_revision, lease| {
+        Arc::new(KeyValue {
+            key: Bytes::from_static(b"a"),
+            mod_revision,
+            version: 1,
+            lease,
+            ..KeyValue::default()
+        })
+    };
+    let cases = [
+        (vec![version(2, 0), version(3, 0)], "is out of order"),
+        (vec![version(2, 7)], "has an unknown lease"),
+    ];
+
+    for (versions, problem) in cases {
+        let mut run = Run::new();
+        let keyspace = &mut run.store.v3.keyspace;
+        keyspace.skip_to(9);
+        keyspace.sweep();
+        for version in &versions {
+            keyspace.insert(version::Version::Put(version));
+        }
+
+        let image = run.image();
+        for decoded in [crate::image::decode(&image, LIMITS), decode_offline(&image)] {
+            let message = decoded.err().expect("refused").to_string();
+            assert!(message.ends_with(problem), "{message}");
+        }
     }
 }
 

@@ -407,6 +407,9 @@ pub(crate) fn restore_as(
     }
     expired.report();
 
+    // The process is about to end, so spare the CPU time of freeing each key.
+    std::mem::forget(backup);
+
     let mut json = json!({
         "etcdIndex": index,
         "dataDir": data_dir,

@@ -17,7 +17,7 @@ def test_an_earlier_backup_does_not_bring_the_old_secret_back(programs, processe
 
     member.stop()
     aside.mkdir()
-    [move] = [line for line in guide_block("backup/empty").lines if line.startswith("find ")]
+    move = "\n".join(line for line in guide_block("backup/empty").lines if line.startswith("find "))
     run("sh", "-ec", move.replace("/var/lib/etcd", str(member.data)).replace("$old", str(aside)))
 
     # The member's secret file still has the old secret.

@@ -33,6 +33,8 @@ def test_a_running_service_is_adopted_only_with_equal_files_and_outlasts_the_sit
     wait_for(lambda: "edited by hand" in site.attempt("site", "diff", "w1").stdout, "the diff is shown", interval=0.5)
     refused = site.add_client("ci", "production.apply").attempt("site", "diff", "w1")
     assert refused.returncode != 0 and "edited by hand" not in refused.stdout + refused.stderr
+    stored = [path.read_bytes() for path in site.member.data.rglob("*") if path.is_file()]
+    assert not any(b"edited by hand" in content for content in stored), "the diff stays in memory"
 
     site.write("services/web/files/srv/web.conf", "edited by hand\n")
     printed = site.ctl("apply", ".")

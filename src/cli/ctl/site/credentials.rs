@@ -92,7 +92,7 @@ pub(super) fn list_members(header: &Header) -> Result<Vec<Address>, Exit> {
 }
 
 pub(super) fn secret_file_option() -> Arg {
-    let help = "File with the fleet's secret. A copy is kept in ~/.config/etcdctl/sites/NAME/; only site login replaces that copy.";
+    let help = "File with the fleet's secret. A copy is kept in ~/.config/etcdctl/sites/NAME/; site login and site replace-secret replace that copy.";
     args::option("secret-file", "FILE", help)
 }
 

@@ -53,7 +53,7 @@ pub(crate) fn command() -> Command {
         .after_help(
             "Example: etcdctl site replace-secret\n\n\
              It lists the members and hosts that stay trusted, and asks. All members must be up, and every other \
-             client must have connected with the new CA. The old secret and its join tokens never work again. If the command is interrupted, run it again.",
+             client must have connected with the new CA. The members then refuse the old secret and its join tokens. If the command is interrupted, run it again.",
         )
         .args([
             args::switch("yes", "Do not ask for consent."),

@@ -134,11 +134,7 @@ impl Store {
 
     /// Removes a lease, and deletes its keys in one revision. Returns the number of keys deleted.
     pub(crate) fn remove_lease(&mut self, id: LeaseId) -> usize {
-        let keys: Vec<_> = self.v3.leases.keys(id).cloned().collect();
-        let count = keys.len();
-        self.v3.write(self.clock, |writer| {
-            keys.into_iter().for_each(|key| writer.delete(key));
-        });
+        let count = self.v3.write(self.clock, |writer| writer.delete_leased(id));
         self.v3.leases.set(id, None);
         count
     }

@@ -18,7 +18,7 @@ use bytes::Bytes;
 
 use super::codec::{integer, one_of, permission, put_integer, put_range, range};
 use super::lease::{Lease, LeaseState, TTL_MAX, TTL_MIN};
-use super::version::{Change, Version};
+use super::version::{Change, Version, copy_key};
 use super::{KeyValue, LeaseId, Revision, State};
 use crate::ClusterTime;
 use crate::encoding::binary::{
@@ -279,8 +279,13 @@ impl Decoder {
     fn version(&mut self, reader: &mut Reader<'_>) -> Result<(), Malformed> {
         let key = reader.bytes()?;
         let current = self.state.keyspace.versions.live.get(key);
+        let key = match (current, &self.unindexed_base) {
+            (Some(known), _) => known.key.clone(),
+            (None, Some(_)) => reader.keep(key),
+            (None, None) => copy_key(key),
+        };
         let version = KeyValue {
-            key: current.map_or_else(|| reader.keep(key), |known| known.key.clone()),
+            key,
             value: reader.value()?,
             create_revision: integer(reader)?,
             mod_revision: integer(reader)?,

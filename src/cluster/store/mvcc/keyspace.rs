@@ -22,6 +22,9 @@ use crate::ClusterTime;
 /// versions. A call can exceed this number, because it never splits a revision.
 const SWEEP_CHANGES: usize = 4096;
 
+/// The smallest deletion for which [`Keyspace::reserve_tombstones`] rebuilds a map, in keys.
+const REBUILD_KEYS_MIN: usize = 64;
+
 /// The minimum age of the key versions that automatic compaction drops, unless the store is near
 /// its quota.
 const RETENTION: Duration = Duration::from_secs(600);
@@ -401,6 +404,30 @@ impl Keyspace {
         is_base_distinct
     }
 
+    /// Prepares the deletion of `keys`, which should be sorted. Each of them must then be deleted.
+    ///
+    /// Inserting sorted keys one by one leaves a map's nodes half empty. So if the keys are many, this
+    /// rebuilds the map of past versions with full nodes, which have an entry for each key.
+    pub(super) fn reserve_tombstones<'a>(
+        &mut self,
+        keys: impl ExactSizeIterator<Item = &'a Bytes>,
+    ) {
+        let past = &self.versions.past;
+        if keys.len() < REBUILD_KEYS_MIN.max(past.len() / 2) {
+            return;
+        }
+
+        let known = past.iter().map(|(key, past)| (key.clone(), past.clone()));
+        let new = keys.filter(|key| !past.contains_key(*key));
+        let mut known = known.peekable();
+        let mut new = new.map(|key| (key.clone(), Past::EMPTY)).peekable();
+        let merged = std::iter::from_fn(move || {
+            let precedes = |(key, _): &(Bytes, _)| new.peek().is_none_or(|(next, _)| key < next);
+            known.next_if(precedes).or_else(|| new.next())
+        });
+        self.versions.past = merged.collect();
+    }
+
     /// Commits `changes`, the key versions that were just inserted, as the next revision. Also
     /// records the revision's approximate time, so that automatic compaction can tell its age.
     pub(super) fn commit(&mut self, changes: Changes, now: ClusterTime) {
@@ -425,7 +452,11 @@ impl Keyspace {
     /// recorded revisions.
     pub(super) fn record(&mut self, revision: Revision, changes: Changes) {
         self.blocks.add(revision, changes.len());
-        self.changes.insert(revision, changes);
+
+        // Append with `extend`, which fills the map's nodes, where `insert` would leave them half
+        // empty. It does so only for an iterator of unknown length.
+        let mut entry = Some((revision, changes));
+        self.changes.extend(std::iter::from_fn(|| entry.take()));
     }
 
     /// Makes the revisions before `revision` unreadable. [`Keyspace::sweep`] frees their memory.

@@ -229,6 +229,31 @@ fn a_deletion_stores_no_further_version_and_still_counts_as_one() {
 }
 
 #[test]
+fn a_large_deletion_keeps_the_past_of_the_keys_within_and_around_it() {
+    for deletion in [Operation::Kv(delete("100", "300")), Operation::Revoke(7)] {
+        let mut run = Run::new();
+        run.ok(Operation::Grant { id: 7, ttl: 10 });
+        let mut written = Vec::new();
+        for number in (0..400).chain((0..400).step_by(7)) {
+            let lease = if (100..300).contains(&number) { 7 } else { 0 };
+            run.ok(put(&format!("{number:03}"), "value", lease));
+            written.push(run.read(0).expect("readable"));
+        }
+
+        run.ok(deletion);
+        assert_eq!(run.read(0).expect("readable").len(), 200);
+        for (revision, keys) in (2..).zip(written) {
+            assert_eq!(run.read(revision), Ok(keys));
+        }
+
+        run.ok(put("000", "value", 0));
+        run.ok(Operation::Compact(run.store.keyspace().revision()));
+        run.pass(0);
+        assert_eq!(run.store.keyspace().bytes(), 200 * (3 + 5 + 256));
+    }
+}
+
+#[test]
 fn an_entry_is_long_if_it_visits_more_keys_than_the_limit() {
     let mut run = Run::new();
     run.ok(Operation::Grant { id: 7, ttl: 10 });

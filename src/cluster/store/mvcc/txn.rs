@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use oxetcd_base::access::ranges::KeyRange;
 
-use super::version::Change;
+use super::version::{Change, copy_key};
 use super::{
     Compare, Error, KeyValue, LeaseId, Op, OpResult, Operand, Put, Range, RangeView, Relation,
     Revision, State,
@@ -194,13 +194,11 @@ impl Writer<'_> {
                 // List the keys only in the revision's changes, because they may be all keys of the store.
                 let first = self.changes.len();
                 (self.changes).extend(found().map(|version| Change::Delete(version.key.clone())));
-                for change in &self.changes[first..] {
-                    self.state.insert(change);
-                }
+                let deleted = self.delete_listed(first);
 
                 OpResult::Delete {
                     revision: self.revision(),
-                    deleted: self.changes.len() - first,
+                    deleted,
                     previous,
                 }
             }
@@ -229,7 +227,7 @@ impl Writer<'_> {
                 ..KeyValue::default()
             },
             None => KeyValue {
-                key: Bytes::copy_from_slice(&put.key),
+                key: copy_key(&put.key),
                 create_revision: mod_revision,
                 version: 1,
                 ..KeyValue::default()
@@ -249,17 +247,29 @@ impl Writer<'_> {
         );
         version.lease = kept(put.ignore_lease).map_or(put.lease, |kept| kept.lease);
 
-        self.add(Change::Put(Arc::new(version)))
-    }
-
-    /// Deletes a key by adding a tombstone version. The key must exist.
-    pub(super) fn delete(&mut self, key: Bytes) {
-        self.add(Change::Delete(key));
-    }
-
-    fn add(&mut self, change: Change) -> Option<Arc<KeyValue>> {
+        let change = Change::Put(Arc::new(version));
         let previous = self.state.insert(&change);
         self.changes.push(change);
         previous
+    }
+
+    /// Deletes the keys of a lease, and returns their number.
+    pub(super) fn delete_leased(&mut self, id: LeaseId) -> usize {
+        let first = self.changes.len();
+        let keys = self.state.leases.keys(id).cloned();
+        self.changes.extend(keys.map(Change::Delete));
+        self.delete_listed(first)
+    }
+
+    /// Executes the deletions that `changes` lists from the position `first` on, and returns their number.
+    fn delete_listed(&mut self, first: usize) -> usize {
+        let listed = &self.changes[first..];
+        let keyspace = &mut self.state.keyspace;
+        keyspace.reserve_tombstones(listed.iter().map(Change::key));
+
+        for change in listed {
+            self.state.insert(change);
+        }
+        listed.len()
     }
 }

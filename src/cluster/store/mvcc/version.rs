@@ -17,6 +17,9 @@ pub type Revision = i64;
 /// the key and the value.
 const VERSION_BYTES: usize = 256;
 
+/// The length up to which [`copy_key`] stores a key together with its reference count.
+const SHORT_KEY_BYTES: usize = 24;
+
 /// One version of a key. A deletion is a tombstone: a version with only `key` and `mod_revision`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyValue {
@@ -117,6 +120,22 @@ impl<'a> Version<'a> {
     }
 }
 
+/// Copies a new key for the store.
+///
+/// A shared [`Bytes`] usually has a second allocation for its reference count. A short key gets only
+/// one, because its overhead would otherwise exceed what [`VERSION_BYTES`] allows for.
+pub(super) fn copy_key(key: &[u8]) -> Bytes {
+    if key.len() > SHORT_KEY_BYTES {
+        return Bytes::copy_from_slice(key);
+    }
+
+    let mut padded = [0; SHORT_KEY_BYTES];
+    padded[..key.len()].copy_from_slice(key);
+    let mut copy = Bytes::from_owner(padded);
+    copy.truncate(key.len());
+    copy
+}
+
 fn tombstone(key: &Bytes, mod_revision: Revision) -> KeyValue {
     KeyValue {
         key: key.clone(),
@@ -126,6 +145,13 @@ fn tombstone(key: &Bytes, mod_revision: Revision) -> KeyValue {
 }
 
 impl Change {
+    pub(super) fn key(&self) -> &Bytes {
+        match self {
+            Self::Put(put) => &put.key,
+            Self::Delete(key) => key,
+        }
+    }
+
     /// Returns the version that this change has written in `revision`.
     pub(super) fn at(&self, revision: Revision) -> Version<'_> {
         match self {

@@ -51,7 +51,7 @@ impl Core {
         let floor = &mut self.floor;
         if !floor.is_fixed {
             // A full store gets no headroom, or each restart would end its alarm and let it grow.
-            floor.bytes = if has_alarm { 0 } else { needed };
+            floor.bytes = if has_alarm { used } else { needed };
             floor.is_fixed = floor.first_commit.is_some_and(|index| index <= applied);
         } else if self.settings.capacity.is_some_and(|bytes| needed <= bytes) {
             floor.bytes = 0;

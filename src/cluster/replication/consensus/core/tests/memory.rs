@@ -219,6 +219,18 @@ fn a_store_that_is_too_large_at_the_start_gets_headroom_once() {
         ..cluster.cores[0].settings.clone()
     });
     assert!(has_alarm(&mut restarted));
+
+    // The alarm ends as it would have without the restart, far above the capacity.
+    for number in 0..100 {
+        let command = Command::Delete {
+            path: Path::parse(&format!("/{number:04}")).expect("a key"),
+            directory: false,
+            recursive: false,
+        };
+        let core = &mut restarted.cores[0];
+        core.queue(core.stamp(NOW), None, &codec::encode_command(&command));
+    }
+    assert!(!has_alarm(&mut restarted));
 }
 
 #[test]

@@ -84,6 +84,16 @@ impl Core {
         }
     }
 
+    /// Repeats the renewals whose responses wait for a long entry, so that their leases do not
+    /// expire meanwhile. A client sends no further renewal until it has the response.
+    pub(super) fn repeat_waiting_renewals(&self, now: Duration) {
+        if self.applier.is_behind() {
+            for waiting in &self.unconfirmed_queries {
+                self.execute_lease_queries(&waiting.queries, now);
+            }
+        }
+    }
+
     /// Queues a log entry that expires the leases that are due, if there are any.
     pub(super) fn propose_lease_expiry(&mut self, now: Duration) {
         let reading = self.stamp(now);

@@ -464,6 +464,7 @@ impl Core {
 
         self.maintain_members(now);
         if self.leads() && self.may_expire(now) {
+            self.repeat_waiting_renewals(now);
             self.propose_clock(now);
             self.propose_maintenance(now);
         }

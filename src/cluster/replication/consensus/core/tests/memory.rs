@@ -1,11 +1,11 @@
 //! Large stores: long entries, received snapshots, and the quota that the memory allows.
 
 use oxetcd_base::access::ranges::KeyRange;
-use oxetcd_store::mvcc::{Delete, KeyValue, OpResult, Range};
+use oxetcd_store::mvcc::{Delete, KeyValue, OpResult, Range, Renewals};
 use oxetcd_store::{Alarm, Stamped};
 
 use super::*;
-use crate::consensus::message::RaftMessage;
+use crate::consensus::message::{LeaseRequest, RaftMessage};
 
 fn submit(core: &mut Core, operation: &Operation) {
     let permit = Arc::new(Semaphore::new(1)).try_acquire_owned();
@@ -124,6 +124,50 @@ fn the_leader_keeps_leading_while_a_long_entry_is_applied() {
         assert_eq!((core.applied_index(), read_all(core).len()), (start + 2, 0));
         assert_eq!(core.applier.with_store(Store::hash), hash);
     }
+}
+
+#[test]
+fn a_lease_outlives_a_long_entry_for_which_its_renewal_waits() {
+    let pass_seconds = |core: &mut Core, seconds| {
+        let later = core.stamp(NOW).plus(Duration::from_secs(seconds));
+        core.clock.advance_to(later, NOW);
+        core.tick(NOW);
+        finish_work(core);
+    };
+    let (renewed, abandoned) = (1, 2);
+    let core = &mut Cluster::new(1).cores[0];
+    for id in [renewed, abandoned] {
+        submit(core, &Operation::Grant { id, ttl: 10 });
+        submit(core, &Operation::Renew(id));
+    }
+    overwrite(core, 3, 0);
+    finish_work(core);
+    pass_seconds(core, 0);
+
+    core.applier.long_entry_keys = 2;
+    submit(core, &delete_all());
+    let works = Vec::from_iter(std::iter::from_fn(|| core.work(NOW)));
+    let written = works.into_iter().find_map(|work| work.write);
+    core.persisted(written.expect("the deletion is logged").number);
+    let works = Vec::from_iter(std::iter::from_fn(|| core.work(NOW)));
+    let job = works.into_iter().find_map(|work| work.entry);
+
+    let (responder, mut response) = oneshot::channel();
+    let request = LeaseRequest::Renew(Renewals {
+        caller: Principal::Root,
+        leases: vec![renewed],
+    });
+    core.accept(DriverRequest::Leases(request, responder), NOW);
+    finish_work(core);
+    pass_seconds(core, 6);
+    pass_seconds(core, 6);
+    assert!(response.try_recv().is_err());
+
+    core.entry_executed(job.expect("the deletion is long").run());
+    finish_work(core);
+    let exists = |id| (core.applier).with_store(|store| store.leases().get(id).is_some());
+    assert!(exists(renewed) && !exists(abandoned));
+    assert!(matches!(response.try_recv(), Ok(Ok(response)) if response.leases[0].is_some()));
 }
 
 #[test]

@@ -313,7 +313,7 @@ impl RaftMember {
         match &message.body {
             Body::Raft(raft) if raft.kind == RaftKind::Snapshot => {
                 let store = self.applied.read().expect("no panic").store.clone();
-                self.core.snapshot_received(message, Box::new(|| Ok(store)));
+                self.core.snapshot_received(message, Box::new(|| store));
             }
             Body::Raft(_) | Body::Forward(_) | Body::StoreHash { .. } | Body::Leases(_) => {
                 self.core.step(message, self.now);

@@ -385,7 +385,7 @@ impl Host {
             return (false, Progress::Crashed);
         }
         if saved {
-            self.send_input(DriverInput::Snapshot(message, Box::new(|| Ok(store))));
+            self.send_input(DriverInput::Snapshot(message, Box::new(|| store)));
         }
         let crashed_at_snapshot = saved && self.crashes_at(CrashPoint::Received);
         (

@@ -29,8 +29,9 @@ use crate::wal::{SnapshotMeta, StorageError};
 /// - I/O results arrive only for work that the driver itself started.
 pub type InputSender = mpsc::UnboundedSender<DriverInput>;
 
-/// A function that decodes a received snapshot into a store.
-pub type LoadStore = Box<dyn FnOnce() -> Result<Store, StorageError> + Send + Sync>;
+/// A function that decodes a received snapshot into a store. If that fails, it must end the
+/// process, because the member has already freed its old store.
+pub type LoadStore = Box<dyn FnOnce() -> Store + Send + Sync>;
 
 pub enum DriverInput {
     /// A batch of requests from this member's clients.

@@ -12,7 +12,7 @@ use oxetcd_replication::consensus::{DriverInput, InputSender, LoadStore};
 use oxetcd_replication::transport::{Inbox, Report};
 use oxetcd_replication::wal::{RealDisk, Snapshot, StorageError};
 use oxetcd_store::HistoryLimits;
-use oxetcd_system::host::systemd;
+use oxetcd_system::host::{Failure, systemd};
 
 /// Returns a callback that passes messages and events from peer connections to the Raft driver. A
 /// received snapshot is first verified on a separate thread.
@@ -86,6 +86,15 @@ fn open_snapshot(
 
     // Report the progress to systemd, because the driver answers no liveness check while it loads.
     Ok(Box::new(move || {
-        decode_store(&file, limits, systemd::alive)
+        decode_store(&file, limits, systemd::alive).unwrap_or_else(|error| exit(&error))
     }))
+}
+
+/// Ends the process as after any other disk error, but before a reader can see that the store is gone. The log
+/// still begins with the member's own snapshot, so a restart recovers.
+fn exit(error: &StorageError) -> ! {
+    let failure = Failure::from(format!("cannot load the leader's snapshot: {error}"));
+    error!("{failure}");
+    systemd::status(&failure.to_string());
+    std::process::exit(failure.exit_status().into())
 }

@@ -246,10 +246,7 @@ impl Applier {
         applied.store = empty;
         self.executor.watches.release_retained();
 
-        // Panic on an error, because there is no store left to serve from. The log still begins
-        // with the member's own snapshot, so a restart recovers.
-        let mut store = load()
-            .unwrap_or_else(|error| panic!("cannot load the snapshot {}: {error}", meta.index));
+        let mut store = load();
         store.keep_counting(&applied.store);
         applied.loaded_version = store.version();
         applied.store = store;

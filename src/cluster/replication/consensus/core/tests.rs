@@ -478,7 +478,7 @@ fn a_write_that_a_snapshot_has_skipped_ends_at_its_next_retry() {
     let store = cluster.cores[0].applier.with_store(Store::clone);
     let follower = &mut cluster.cores[1];
     let meta = follower.raft.store().snapshot_meta().clone();
-    follower.applier.install(&meta, Box::new(|| Ok(store)));
+    follower.applier.install(&meta, Box::new(|| store));
     follower.forward_retries(2 * NOW);
     assert!(matches!(result.try_recv(), Ok(Err(Refused::Unanswered))));
 }

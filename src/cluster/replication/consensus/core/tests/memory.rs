@@ -216,7 +216,7 @@ fn the_old_store_is_freed_before_a_snapshot_is_loaded() {
     };
     let load = move || {
         assert_eq!(old_key.strong_count(), 0);
-        Ok(store_with(3, 0))
+        store_with(3, 0)
     };
     follower.snapshot_received(message, Box::new(load));
     finish_work(follower);

@@ -3,9 +3,11 @@
 use oxetcd_testing::effort::quick_or_full;
 
 use super::model::{Model, any_batch};
+use crate::consensus::{commit, make_space};
 use crate::wal::simulated::{Fault, Operation, Random, SimDisk};
 use crate::wal::{
-    Batch, Entry, EntryKind, HardState, LogOptions, SnapshotMeta, StorageError, Wal, write_snapshot,
+    Batch, Entry, EntryKind, HardState, LogOptions, Snapshot, SnapshotMeta, StorageError, Wal,
+    write_snapshot,
 };
 
 const SECTOR: usize = 512;
@@ -300,4 +302,37 @@ fn a_snapshot_overtakes_the_entries_that_wait_for_a_segment_and_frees_one() {
         assert_eq!(found.snapshot, Some(meta));
         assert_eq!(indices, if is_from_leader { vec![10] } else { vec![6, 7] });
     }
+}
+
+#[test]
+fn old_snapshots_are_removed_while_the_entries_after_a_new_one_still_wait() {
+    let mut log = Log::new(1);
+    for _ in 0..3 {
+        let batch = log.entry(BLOCK);
+        log.wal.write(&batch, true).expect("a good disk");
+        log.model = log.model.after(&batch, 1);
+    }
+    let [old, new] = [2, 9].map(|index| SnapshotMeta {
+        index,
+        term: 1,
+        ..SnapshotMeta::default()
+    });
+    for meta in [&old, &new] {
+        write_snapshot(&log.disk, meta, std::iter::empty()).expect("a good disk");
+    }
+    log.disk.fill(true);
+
+    // The snapshot's record fits into the only segment, but the entry does not.
+    let mut batch = log.entry(BLOCK);
+    batch.entries[0].index = 10;
+    batch.reset = Some(new.clone());
+    for _ in 0..2 {
+        let refused = commit(&mut log.wal, &batch);
+        assert!(matches!(refused, Err(StorageError::Full { .. })));
+        assert!(Snapshot::exists(&log.disk, &old));
+        make_space(&mut log.wal, 1, &mut batch, || None);
+    }
+
+    assert!(!Snapshot::exists(&log.disk, &old));
+    assert!(Snapshot::exists(&log.disk, &new));
 }

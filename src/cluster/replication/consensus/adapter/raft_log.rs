@@ -88,6 +88,7 @@ impl RaftLog {
             self.bytes += size(entry);
             self.entries.push_back(entry.clone());
         }
+        self.drop_covered();
     }
 
     /// Replaces the whole log by a snapshot from the leader.
@@ -98,12 +99,16 @@ impl RaftLog {
         self.snapshot = snapshot;
     }
 
-    /// Drops the entries that the durable `snapshot` covers, except for a tail of recent entries
-    /// that lagging followers may need.
+    /// Records a new durable `snapshot`, and drops the entries that it makes needless.
     pub(crate) fn compact(&mut self, snapshot: SnapshotMeta) {
-        let covered = snapshot.index;
         self.snapshot = snapshot;
+        self.drop_covered();
+    }
 
+    /// Drops the entries that the snapshot covers, except for a tail of recent entries that lagging
+    /// followers may need. Newer entries displace that tail.
+    fn drop_covered(&mut self) {
+        let covered = self.snapshot.index;
         while let Some(front) = self.entries.front() {
             let behind = covered.saturating_sub(front.index);
             let excess = behind >= self.trailing_entries || self.bytes > TRAILING_BYTES_MAX;
@@ -278,5 +283,32 @@ mod tests {
             7,
             "the rest is not applied"
         );
+    }
+
+    #[test]
+    fn new_entries_displace_those_that_the_snapshot_covers() {
+        let data = Bytes::from(vec![0; 1_000_000]);
+        let append = |log: &mut RaftLog, count| {
+            for _ in 0..count {
+                log.append(&[Entry {
+                    index: log.last() + 1,
+                    data: data.clone(),
+                    ..Entry::default()
+                }]);
+            }
+        };
+        let (state, snapshot) = Default::default();
+        let mut log = RaftLog::new(state, snapshot, Vec::new(), 50);
+        append(&mut log, 20);
+        log.compact(SnapshotMeta {
+            index: 20,
+            ..SnapshotMeta::default()
+        });
+        assert_eq!(log.first_index(), Ok(5));
+
+        append(&mut log, 10);
+        assert_eq!(log.first_index(), Ok(15));
+        append(&mut log, 10);
+        assert_eq!(log.first_index(), Ok(21), "no snapshot covers the rest");
     }
 }

@@ -1,4 +1,4 @@
-//! Raising and clearing of this member's alarms, and refusal of writes while its disk is full.
+//! Raising and clearing of this member's alarms, and refusal of writes while its disk or its memory is full.
 
 use std::time::Duration;
 
@@ -185,18 +185,26 @@ impl Core {
         is_refused.then_some(Refused::DiskFull)
     }
 
-    /// Returns whether this leader's disk has enough space to propose `command`.
+    /// Returns whether this leader's memory and disk have enough space to propose `command`.
     pub(super) fn has_space_to_propose(&self, command: &[u8]) -> bool {
+        if self.is_snapshot_outpaced() && codec::needs_space(command) {
+            return false;
+        }
         !self.is_disk_full() || !codec::needs_space(command) && self.has_log_space(command.len())
     }
 
-    /// Returns whether the disk has space for the entries in `message`. If not, the caller drops the message, and the leader
-    /// resends the entries later.
+    /// Returns whether the memory and the disk have space for the entries in `message`. If not, the caller drops the message,
+    /// and the leader resends the entries later.
     pub(super) fn has_space_for_entries(&self, message: &RaftMessage) -> bool {
         let entries = message.entries.iter();
         message.kind != RaftKind::Append
             || message.entries.is_empty()
-            || self.has_log_space(entries.map(|entry| entry.data.len() + 16).sum())
+            || !self.is_snapshot_outpaced()
+                && self.has_log_space(entries.map(|entry| entry.data.len() + 16).sum())
+    }
+
+    fn is_snapshot_outpaced(&self) -> bool {
+        (self.snapshots).is_outpaced(self.applied_index(), self.leads())
     }
 }
 

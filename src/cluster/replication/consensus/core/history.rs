@@ -12,18 +12,17 @@ use oxetcd_store::mvcc::{self, Keyspace, Operation, Revision};
 use oxetcd_store::{ClusterTime, Store};
 
 use super::Core;
-use super::quota::LAG_BYTES;
 use crate::consensus::message::Forwarded;
 
 /// The fraction of the quota (1/64) that old v3 key versions must exceed before they are compacted
 /// to free space. Without this threshold, a nearly full store would be compacted after every write.
 ///
-/// For large quotas, the threshold is capped at half of `LAG_BYTES`.
+/// For large quotas, the threshold is capped at half of [`Core::lag_bytes`].
 const QUOTA_SHARE_MIN: u64 = 64;
 
-/// The size of the v3 history above which compaction is urgent, if the store is also near its
-/// quota. The leader then compacts at once, instead of at the next heartbeat.
-const URGENT_BYTES: usize = LAG_BYTES / 4;
+/// The size of the v3 history above which compaction is urgent, as a fraction of [`Core::lag_bytes`].
+/// If the store is also near its quota, the leader compacts at once, instead of at the next heartbeat.
+const URGENT_DIVISOR: usize = 4;
 
 /// The time after which a follower repeats its request for a compaction.
 const REQUEST_WAIT: Duration = Duration::from_secs(2);
@@ -65,8 +64,8 @@ impl Core {
     ///
     /// - An earlier compaction has not freed all of its versions yet, because each log entry frees
     ///   only one batch.
-    /// - The store is nearing its quota, old versions take more than `URGENT_BYTES`, and no history
-    ///   retention is configured.
+    /// - The store is nearing its quota, old versions are large (see `URGENT_DIVISOR`), and no
+    ///   history retention is configured.
     pub(super) fn hasten_maintenance(&mut self, now: Duration) {
         if !self.leads() || self.maintenance_proposed.is_some() {
             return;
@@ -76,7 +75,7 @@ impl Core {
             let keyspace = store.keyspace();
             !keyspace.is_swept_to(keyspace.compacted())
                 || !self.keeps_history
-                    && keyspace.past_bytes() > URGENT_BYTES
+                    && keyspace.past_bytes() > self.lag_bytes() / URGENT_DIVISOR
                     && self.needs_space(store)
         });
 
@@ -112,7 +111,7 @@ impl Core {
         let due = self.applier.with_store(|store| {
             let keyspace = store.keyspace();
             // A leader with the same quota compacts long before this point.
-            let is_due = keyspace.past_bytes() > LAG_BYTES / 2
+            let is_due = keyspace.past_bytes() > self.lag_bytes() / 2
                 && store.size().bytes as u64 > self.find_quota(store)?
                 && keyspace.is_swept_to(keyspace.compacted());
             if !is_due {
@@ -140,17 +139,17 @@ impl Core {
     }
 
     fn needs_space(&self, store: &Store) -> bool {
-        (self.find_quota(store)).is_some_and(|quota| is_near_quota(store, quota))
+        (self.find_quota(store)).is_some_and(|quota| is_near_quota(store, quota, self.lag_bytes()))
     }
 }
 
 /// Returns whether old key versions use more than half of the space available to them, which is the
 /// quota minus the live data. Returns false if the old versions are too small to be worth
 /// compacting.
-fn is_near_quota(store: &Store, quota: u64) -> bool {
+fn is_near_quota(store: &Store, quota: u64, lag_bytes: usize) -> bool {
     let past = store.keyspace().past_bytes() as u64;
     let free = quota.saturating_sub(store.size().bytes as u64 - past);
-    past > (free / 2).max((quota / QUOTA_SHARE_MIN).min(LAG_BYTES as u64 / 2))
+    past > (free / 2).max((quota / QUOTA_SHARE_MIN).min(lag_bytes as u64 / 2))
 }
 
 /// Returns the revision halfway between the last compaction and now, or `None` if there is nothing to compact.

@@ -348,7 +348,7 @@ impl Core {
                 }
 
                 if !self.has_space_for_entries(&raft) {
-                    debug!(from = %message.from, "entries dropped, the disk is full");
+                    debug!(from = %message.from, "entries dropped, the disk or the memory is full");
                     return;
                 }
 

@@ -87,8 +87,8 @@ impl Core {
         let stamp = self.stamp(now);
         for Forwarded { id, command } in commands {
             if !self.has_space_to_propose(&command) {
-                // This leader's disk is full. Keep the write for a retry, because the next leader
-                // may have space for it.
+                // Keep the write for a retry. Memory is freed when the running snapshot is done,
+                // and the next leader may have space on its disk.
                 self.writes.mark_unsent([id]);
                 continue;
             }

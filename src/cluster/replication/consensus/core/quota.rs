@@ -9,12 +9,10 @@ use super::Core;
 /// The headroom of a store that is larger than the memory allows at the start, as a fraction of its size.
 const HEADROOM_DIVISOR: u64 = 16;
 
-/// The number of bytes of v3 history that are exempt from the quota. The exemption lets a nearly
-/// full store accept writes while it waits for automatic compaction.
-///
-/// The exemption is capped, because the leader could be configured to retain the history instead of
-/// compacting it.
-pub(super) const LAG_BYTES: usize = 64 << 20;
+/// The bounds of [`Core::lag_bytes`], and the fraction of the capacity that it is between them.
+const LAG_BYTES_MIN: usize = 16 << 20;
+const LAG_BYTES_MAX: usize = 64 << 20;
+const LAG_DIVISOR: u64 = 8;
 
 /// The least capacity of this member, whatever its memory is. It covers the store that the member
 /// finds at its start, so that neither an upgrade nor a new member raises an alarm.
@@ -43,7 +41,7 @@ impl Core {
 
         let (used, has_alarm) = self.applier.with_store(|store| {
             // Count as a leader does, because this member may become the leader.
-            let used = count_bytes(store, self.keeps_history) + self.count_overhead(store);
+            let used = self.count_bytes(store, self.keeps_history) + self.count_overhead(store);
             (used, store.write_stop() == Some(Alarm::Quota))
         });
         let needed = used + used / HEADROOM_DIVISOR;
@@ -78,7 +76,17 @@ impl Core {
 
     /// Returns the store size to compare with the quota.
     pub(super) fn count_quota_bytes(&self, store: &Store) -> u64 {
-        count_bytes(store, self.keeps_history && self.leads())
+        self.count_bytes(store, self.keeps_history && self.leads())
+    }
+
+    /// Returns the number of bytes of v3 history that are exempt from the quota. The exemption lets
+    /// a nearly full store accept writes while it waits for automatic compaction.
+    ///
+    /// The exemption is capped, because the leader could be configured to retain the history
+    /// instead of compacting it.
+    pub(super) fn lag_bytes(&self) -> usize {
+        let share = self.settings.capacity.unwrap_or(u64::MAX) / LAG_DIVISOR;
+        (usize::try_from(share).unwrap_or(usize::MAX)).clamp(LAG_BYTES_MIN, LAG_BYTES_MAX)
     }
 
     /// Returns the bytes that use up the capacity, and do not count towards the quota.
@@ -89,20 +97,20 @@ impl Core {
         let histories_max = self.settings.capacity.unwrap_or(u64::MAX) / 2;
         store.count_index_bytes() as u64 + histories.min(histories_max)
     }
-}
 
-/// Returns the store size without up to [`LAG_BYTES`] of old v3 key versions, if automatic compaction
-/// might be about to free them. `keeps_history` says that a configured retention disables that compaction.
-fn count_bytes(store: &Store, keeps_history: bool) -> u64 {
-    let keyspace = store.keyspace();
-    let allowance = if keyspace.is_swept_to(keyspace.revision()) {
-        // Only the tombstones of the last revision are left. No compaction can free them before
-        // another write, so they must not keep the alarm active.
-        usize::MAX
-    } else if keeps_history {
-        0
-    } else {
-        LAG_BYTES
-    };
-    (store.size().bytes - keyspace.past_bytes().min(allowance)) as u64
+    /// Returns the store size without up to [`Core::lag_bytes`] of old v3 key versions, if automatic compaction
+    /// might be about to free them. `keeps_history` says that a configured retention disables that compaction.
+    fn count_bytes(&self, store: &Store, keeps_history: bool) -> u64 {
+        let keyspace = store.keyspace();
+        let allowance = if keyspace.is_swept_to(keyspace.revision()) {
+            // Only the tombstones of the last revision are left. No compaction can free them before
+            // another write, so they must not keep the alarm active.
+            usize::MAX
+        } else if keeps_history {
+            0
+        } else {
+            self.lag_bytes()
+        };
+        (store.size().bytes - keyspace.past_bytes().min(allowance)) as u64
+    }
 }

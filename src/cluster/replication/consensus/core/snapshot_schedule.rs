@@ -26,6 +26,16 @@ const LOG_SIZE_FACTOR: u64 = 4;
 /// Reaching the limit triggers a snapshot, so that a restart does not have to load that data.
 const OBSOLETE_DIVISOR: u64 = 5;
 
+/// The limit for the memory of the log since the last snapshot, as a fraction of the member's
+/// capacity. A start reads that log, and a leader keeps it while a follower is down.
+const LOG_MEMORY_DIVISOR: u64 = 8;
+
+/// The least value of that limit, in bytes.
+const LOG_MEMORY_MIN: u64 = 16 << 20;
+
+/// The approximate memory of a log entry besides its payload, in bytes.
+const ENTRY_BYTES: u64 = 192;
+
 /// Minimum number of bytes by which the store must shrink to trigger a snapshot. The store must also have halved in size.
 const SHRUNK_BYTES_MIN: u64 = 8 << 20;
 
@@ -57,6 +67,10 @@ pub(crate) struct SnapshotSchedule {
     durable_index: u64,
     last_bytes: u64,
     log_bytes: u64,
+    /// The size of the largest store that this member's memory holds.
+    capacity: u64,
+    /// The part of the capacity that was unused when the last snapshot was started.
+    spare_bytes: u64,
     /// The current size of the store, as computed by [`total_bytes`].
     store_bytes: u64,
     /// The size of the store when the last snapshot was started.
@@ -106,6 +120,8 @@ impl SnapshotSchedule {
             durable_index: last,
             last_bytes: 0,
             log_bytes: 0,
+            capacity: settings.capacity.unwrap_or(u64::MAX),
+            spare_bytes: 0,
             store_bytes,
             last_store_bytes: store_bytes,
             waiting: Vec::new(),
@@ -200,6 +216,8 @@ impl SnapshotSchedule {
 
         let configuration = applier.configuration().clone();
         let store = applier.with_store(Store::clone);
+        let used = total_bytes(&store) + store.count_index_bytes() as u64;
+        self.spare_bytes = self.capacity.saturating_sub(used);
         Some(SnapshotJob {
             meta: SnapshotMeta {
                 index,
@@ -238,8 +256,30 @@ impl SnapshotSchedule {
         // Cap the required log size at `LOG_BYTES_MAX`, or at the last snapshot's size if that is
         // larger.
         let bytes = self.last_bytes.max(share.min(LOG_BYTES_MAX));
-        let is_enough = |every| is_long(every) && self.log_bytes >= bytes || self.is_obsolete();
+        let fills_memory = self.count_log_memory(entries) >= self.log_memory_max();
+        let is_enough =
+            |every| is_long(every) && self.log_bytes >= bytes || fills_memory || self.is_obsolete();
         entries > 0 && self.every.is_some_and(is_enough)
+    }
+
+    /// Returns whether the entries up to `index` have used up the memory that the running snapshot
+    /// leaves. Its clone keeps all data that they replace, so each needs new memory until it is done.
+    ///
+    /// A leader needs that memory twice, because it also keeps the entries for lagging followers.
+    pub(crate) fn is_outpaced(&self, index: u64, leads: bool) -> bool {
+        let copies = if leads { 2 } else { 1 };
+        let available = self.spare_bytes.saturating_add(self.log_memory_max());
+        self.running && copies * self.count_log_memory(index - self.last_index) >= available
+    }
+
+    /// Returns the memory of the log since the last snapshot, which has this number of entries.
+    fn count_log_memory(&self, entries: u64) -> u64 {
+        self.log_bytes + entries * ENTRY_BYTES
+    }
+
+    /// Returns the memory of the log at which a snapshot is due, however large the last one was.
+    fn log_memory_max(&self) -> u64 {
+        (self.capacity / LOG_MEMORY_DIVISOR).max(LOG_MEMORY_MIN)
     }
 
     /// Returns whether much of the data in the last snapshot and the log has since been overwritten, deleted or compacted.
@@ -382,6 +422,21 @@ mod tests {
             snapshots.add_applied(log << 20, now << 20);
             let found = snapshots.is_due(6, Duration::ZERO);
             assert_eq!(found, is_due, "{before} {log} {now}");
+        }
+    }
+
+    #[test]
+    fn due_before_the_log_outgrows_the_memory() {
+        let member = MemberId::new(1).expect("not zero");
+        let cluster = ClusterId::new(9).expect("not zero");
+        let mut settings = Settings::new(cluster, member, 1);
+        settings.capacity = Some(256 << 20);
+
+        for (entries, log_mib, is_due) in [(100, 31, false), (100, 32, true), (150_000, 8, true)] {
+            let mut snapshots = SnapshotSchedule::new(&settings, 0, 200 << 20);
+            snapshots.last_bytes = 200 << 20;
+            snapshots.add_applied(log_mib << 20, 200 << 20);
+            assert_eq!(snapshots.is_enough(entries), is_due, "{entries} {log_mib}");
         }
     }
 

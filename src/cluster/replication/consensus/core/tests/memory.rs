@@ -229,6 +229,44 @@ fn the_old_store_is_freed_before_a_snapshot_is_loaded() {
 }
 
 #[test]
+fn writes_that_outpace_a_snapshot_wait_for_it() {
+    // The log may have 16 MiB, of which a leader needs two copies.
+    for (slow, accepted) in [(0, 3), (1, 5)] {
+        let mut cluster = Cluster::new(2);
+        let core = &mut cluster.cores[slow];
+        let settings = Settings {
+            capacity: Some(0),
+            ..core.settings.clone()
+        };
+        core.snapshots = SnapshotSchedule::new(&settings, 1, 0);
+        overwrite(&mut cluster.cores[0], 1, 0);
+        // One heartbeat makes the leader resend dropped entries, and the next one carries their commit.
+        let run = |cluster: &mut Cluster| {
+            for _ in 0..2 {
+                cluster.cores[0].raft.ping();
+                cluster.run(2);
+            }
+        };
+        run(&mut cluster);
+
+        let core = &mut cluster.cores[slow];
+        core.snapshots.request();
+        let job = core.work(NOW).and_then(|work| work.snapshot);
+        for _ in 0..6 {
+            overwrite(&mut cluster.cores[0], 1, 4_000_000);
+            run(&mut cluster);
+        }
+        let count_writes = |cluster: &Cluster| read_all(&cluster.cores[slow])[0].version - 1;
+        assert_eq!(count_writes(&cluster), accepted);
+
+        cluster.cores[slow].snapshot_written(job.expect("a requested snapshot").meta, Some(1));
+        cluster.cores[0].forward_retries(NOW);
+        run(&mut cluster);
+        assert_eq!(count_writes(&cluster), 6);
+    }
+}
+
+#[test]
 fn the_smallest_member_limits_the_quota_and_counts_the_overhead_of_v2_keys() {
     // The keys count as 10 kB, and need 256 kB more.
     let mut cluster = Cluster::with_store(3, &store_with(3, 1000));
@@ -320,11 +358,11 @@ fn a_follower_with_less_memory_has_the_history_compacted_before_its_alarm() {
     };
     let start = read_compacted(&cluster);
 
-    // After the last write, the nine old versions have 36 MB.
+    // After the last write, the nine old versions have 9 MB.
     for _ in 0..10 {
         assert!(!has_alarm(&mut cluster));
         assert_eq!(read_compacted(&cluster), start);
-        overwrite(&mut cluster.cores[0], 1, 4_000_000);
+        overwrite(&mut cluster.cores[0], 1, 1_000_000);
         cluster.run(u64::MAX);
         cluster.cores[0].raft.ping();
         cluster.run(u64::MAX);

@@ -96,7 +96,7 @@ def test_a_quota_above_the_memory_is_lowered(start_cluster, programs, quota):
     member = start_cluster(size=1, options=["-quota-backend-bytes", str(quota)]).members[0]
     lines = run("curl", "-s", f"{member.client_url}/metrics").splitlines()
     metrics = dict(line.rsplit(" ", 1) for line in lines if not line.startswith("#"))
-    allowed = (float(metrics["oxetcd_memory_limit_bytes"]) - (96 << 20)) / 2
+    allowed = (float(metrics["oxetcd_memory_limit_bytes"]) * 7 / 8 - (64 << 20)) / 1.5
     assert min(quota, allowed - MB) <= float(metrics["etcd_server_quota_backend_bytes"]) <= min(quota, allowed)
     assert ("lowers the quota" in member.read_log()) == (quota > allowed)
 

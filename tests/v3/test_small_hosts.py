@@ -11,16 +11,16 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from fixture.cgroups import MemoryCgroup
 from fixture.gateway import Gateway, Refused, encode, get_revision, to_range
-from fixture.members import Cluster
+from fixture.members import Cluster, Member
 from fixture.memory import read_peak
-from fixture.processes import Processes, run, wait_for
+from fixture.processes import TIMEOUT, Processes, run, wait_for
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root, for cgroups and mounts")
 
 MIB = 1 << 20
-# The manual's rule: a member needs 96 MiB and twice its quota.
-QUOTA = 48 * MIB
-MEMORY = 96 * MIB + 2 * QUOTA
+# The manual's rule: the store needs 64 MiB and 1.5 times its quota, and the clients get an eighth of the memory.
+QUOTA = 60 * MIB
+MEMORY = (64 * MIB + QUOTA * 3 // 2) * 8 // 7
 BATCH = 128
 READERS = 64
 
@@ -144,6 +144,36 @@ def test_small_v2_keys_raise_the_alarm_before_they_exhaust_the_memory(start_conf
     assert member.request("DELETE", "/v2/keys/k?recursive=true", timeout=60)[0] == 200
     wait_for(lambda: member.request("PUT", "/v2/keys/again", {"value": "v"})[0] == 201, "the alarm ends")
     assert_survival(cluster, "the deletion")
+
+
+def test_the_watch_history_has_a_sixteenth_of_the_memory(start_confined):
+    member = start_confined(size=1).members[0]
+    puts = [member.request("PUT", f"/v2/keys/{number}", {"value": "v" * MIB}, timeout=TIMEOUT) for number in range(12)]
+
+    def watch(number):
+        index = puts[number][1]["node"]["modifiedIndex"]
+        return member.request("GET", f"/v2/keys/{number}?wait=true&waitIndex={index}", timeout=TIMEOUT)[1]
+
+    assert watch(0)["errorCode"] == 401
+    assert watch(2)["node"]["key"] == "/2"
+
+
+def test_a_host_that_is_too_small_for_the_store_gets_no_seat(programs, folder):
+    with MemoryCgroup(76 * MIB) as cgroup, Processes(folder) as processes, Cluster(programs / "etcd", processes, 1) as cluster:
+        leader, small = cluster.members[0], Member(cluster, "small")
+        for number in range(9):
+            leader.gateway.put(f"k/{number}", "v" * MIB)
+
+        small.wrapper = cgroup.wrapper
+        small.start()
+        assert small.process.wait(TIMEOUT) == 1
+        assert "the 76 MiB of memory of small cannot hold the store of 9 MiB" in small.read_log()
+        assert len(leader.gateway.call("cluster/member/list")["members"]) == 1
+
+        revision = get_revision(leader.gateway.call("kv/deleterange", to_range("k/")))
+        leader.gateway.call("kv/compaction", {"revision": revision, "physical": True})
+        small.start()
+        wait_for(small.is_voter, "the small host votes")
 
 
 def test_a_member_without_space_drops_what_its_snapshot_covers(programs, folder):

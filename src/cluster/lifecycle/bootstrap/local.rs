@@ -12,7 +12,7 @@ use oxetcd_replication::wal::{
 };
 use oxetcd_store::{HistoryLimits, Store, codec, image};
 use oxetcd_system::config::MemberConfig;
-use oxetcd_system::host::Failure;
+use oxetcd_system::host::{Failure, memory_limit};
 
 use super::plan::LocalState;
 use crate::membership::{PeerAccess, api, keep_members};
@@ -547,10 +547,11 @@ fn count_start(directory: &mut DataDir) -> Result<u32, Failure> {
     })
 }
 
-/// Returns the configured limits of the store's history.
+/// Returns the configured limits of the store's history, lowered to what the memory allows.
 pub fn to_history_limits(config: &MemberConfig) -> HistoryLimits {
+    let largest = memory_limit::largest_watch_history(memory_limit::read().unwrap_or(u64::MAX));
     HistoryLimits {
         events: config.watch_history,
-        bytes: config.watch_history_bytes,
+        bytes: (config.watch_history_bytes).min(usize::try_from(largest).unwrap_or(usize::MAX)),
     }
 }

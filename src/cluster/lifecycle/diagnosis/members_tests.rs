@@ -60,8 +60,8 @@ fn each_check_finds_what_it_is_for() {
             "quota",
         ),
         (
-            "etcd_server_quota_backend_bytes 38103808\noxetcd_store_size_bytes 9000000\n\
-             oxetcd_store_overhead_bytes 180000000\noxetcd_memory_limit_bytes 536870912",
+            "etcd_server_quota_backend_bytes 38435456\noxetcd_store_size_bytes 11000000\n\
+             oxetcd_store_overhead_bytes 230000000\noxetcd_memory_limit_bytes 536870912",
             Level::Warning,
             "quota",
         ),

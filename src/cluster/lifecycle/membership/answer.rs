@@ -25,7 +25,8 @@ use super::reconfiguration::CHANGE_MEMBER;
 use super::replacement::SECRETS;
 use super::reports::READ_REPORTS;
 use super::requests::{
-    AdminRequest, JoinProofs, NO_PROOF, decode_join, decode_tls_mode, encode_response, member_at,
+    AdminRequest, JoinProofs, NO_PROOF, decode_join, decode_memory, decode_tls_mode,
+    encode_response, member_at,
 };
 use super::static_list::{dial_back, list_single_hosts};
 
@@ -106,7 +107,8 @@ impl Answers {
     /// Responds to a request to join. The host must prove that it may before anything else is done.
     async fn handle_join(&self, request: Request) -> Vec<u8> {
         let refuse = |refusal: Refusal| encode_response(Err(refusal), &NO_PROOF);
-        let (tls_mode, body) = decode_tls_mode(&request.body);
+        let (memory, body) = decode_memory(&request.body);
+        let (tls_mode, body) = decode_tls_mode(body);
         let (proofs, member) = match decode_join(&request.caller, body) {
             Ok(decoded) => decoded,
             Err(refusal) => return refuse(refusal),
@@ -142,7 +144,7 @@ impl Answers {
         let response = if tls_mode.is_none() && self.is_managed() {
             Err(Refusal::lacks_tls_mode())
         } else {
-            self.admit(&request, member, grounds).await
+            self.admit(&request, member, grounds, memory).await
         };
         match &response {
             Ok(_) => info!(name, %id, "member admitted"),
@@ -197,12 +199,14 @@ impl Answers {
         }
     }
 
-    /// Admits a host that has proved that it may join, unless it could not dial this member afterwards.
+    /// Admits a host that has proved that it may join, unless it could not dial this member afterwards, or its `memory` is
+    /// too small.
     async fn admit(
         &self,
         request: &Request,
         member: Member,
         grounds: Grounds,
+        memory: Option<u64>,
     ) -> Result<JoinAnswer, Refusal> {
         let Local { name, peer_url, .. } = &*self.local;
         if is_loopback(peer_url) && !request.is_loopback && !is_loopback(&member.peer_url) {
@@ -211,6 +215,12 @@ impl Answers {
                      with -peer-addr set to an address of its host"
             )));
         }
+
+        // A member that repairs its data keeps its seat, whatever its memory is.
+        if let (Grounds::Permit(_) | Grounds::Proof, Some(memory)) = (&grounds, memory) {
+            self.membership.check_memory(&member, memory).await?;
+        }
+
         let permit = match grounds {
             Grounds::Member => None,
             Grounds::Permit(permit) => Some(permit),

@@ -11,17 +11,20 @@ use tracing::info;
 
 use oxetcd_base::cluster::secret::{Prover, Secret, Transcript};
 use oxetcd_base::cluster::{
-    Address, ClusterId, JoinAnswer, Member, MemberList, Refusal, RefusalKind, Succession,
-    peer_address,
+    Address, ClusterId, ClusterVersion, JoinAnswer, Member, MemberList, Refusal, RefusalKind,
+    Succession, peer_address,
 };
 use oxetcd_replication::transport::http::{self, Failure};
 use oxetcd_replication::transport::{DialError, Local, Purpose, ask_version, dial};
+use oxetcd_system::host::memory_limit;
 use oxetcd_system::net::tls::Connector;
 use oxetcd_system::net::{names, staggered_race};
 
 use super::access::PeerAccess;
 use super::api::{self, Malformed};
-use super::requests::{AdminRequest, JoinProofs, decode_response, encode_join, encode_tls_mode};
+use super::requests::{
+    AdminRequest, JoinProofs, decode_response, encode_join, encode_memory, encode_tls_mode,
+};
 
 /// Timeout for a response to a request to join, which waits for a leader and a quorum.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -349,14 +352,20 @@ async fn ask_with_proofs(
         joiner: (local.id, local.key.public()),
         member: (listener.id, listener.key),
     };
-    ask_version(local, (listener.id, listener.key), peer).await?;
+    let supported = ask_version(local, (listener.id, listener.key), peer).await?;
 
     let prove = |secret: &Secret| secret.prove(Prover::Joiner, &transcript);
     let proofs = JoinProofs {
         secrets: secrets.iter().map(prove).collect(),
         succession: *succession,
     };
-    let mut request = Vec::from_iter(access.port.tls_mode.map(encode_tls_mode));
+    let mut request = Vec::new();
+    if supported >= ClusterVersion::V11
+        && let Some(memory) = memory_limit::read()
+    {
+        request = encode_memory(memory);
+    }
+    request.extend(access.port.tls_mode.map(encode_tls_mode));
     request.extend(encode_join(&proofs, client_url));
     let response = link.ask(&request, JOIN_TIMEOUT).await?;
     let not_valid = || JoinAttemptError::NotAMember("not a valid answer".to_owned());

@@ -16,6 +16,7 @@ use oxetcd_base::cluster::{
 use oxetcd_replication::consensus::{ClusterChange, Handle, Role};
 use oxetcd_replication::transport::timeouts::scaled;
 use oxetcd_replication::transport::{KnownMembers, Local};
+use oxetcd_system::host::memory_limit;
 use oxetcd_system::net::staggered_race;
 
 use super::admission_policy::Conditions;
@@ -74,6 +75,39 @@ impl Membership {
         let join = self.decide(ClusterChange::Join(request.clone()));
         version::admit_if_supported(&self.handle, &self.local, &request.member, join).await?;
         Ok(self.answer(&request.member))
+    }
+
+    /// Checks that a new member with `memory` bytes can hold the store.
+    ///
+    /// # Errors
+    ///
+    /// A refusal of the kind [`RefusalKind::Conflict`], unless the host would get no seat for another reason either.
+    pub(super) async fn check_memory(&self, member: &Member, memory: u64) -> Result<(), Refusal> {
+        let (bytes, is_forming) = {
+            let store = &self.handle.applied().store;
+            // Leave out the old versions, because a compaction frees them.
+            let current = store.size().bytes - store.keyspace().past_bytes();
+            (current + store.count_index_bytes(), store.is_forming())
+        };
+
+        // Accept a host of about this member's size, so that a cluster with too large a store can replace its members.
+        let is_alike = memory_limit::read().is_some_and(|own| memory >= own - own / 16);
+        if is_forming || is_alike || bytes as u64 <= memory_limit::largest_store(memory) {
+            return Ok(());
+        }
+
+        // Let the leader's other refusals come first, so that the host can stand by in a full cluster.
+        let request = JoinRequest {
+            member: member.clone(),
+            cluster: Some(self.cluster),
+        };
+        self.decide(ClusterChange::MayJoin(request)).await?;
+        Err(Refusal::conflict(format!(
+            "the {} MiB of memory of {} cannot hold the store of {} MiB: add memory to the host or cgroup, or delete keys",
+            memory >> 20,
+            member.name,
+            bytes >> 20
+        )))
     }
 
     /// Returns the response to a member that was admitted.

@@ -1,7 +1,8 @@
 //! The requests that a host sends on a link, and their responses.
 //!
 //! ```text
-//! to join         128 for -tls off, 129 for managed · count u8 · proofs 32 each · flag u8 (1: old id u64 · its signature 64) · client URL
+//! to join         130 and the memory u64, from version 11 on · 128 for -tls off, 129 for managed · count u8 · proofs 32 each ·
+//!                 flag u8 (1: old id u64 · its signature 64) · client URL
 //! administrative  kind u8 · name of a member, settings as JSON, client URL, or nothing
 //! response        status u16 · proof 32 · JSON
 //! ```
@@ -20,6 +21,9 @@ const PROOFS_MAX: usize = SECRETS_MAX + 1;
 /// The bytes before the request to join of a host with `-tls`.
 const TLS_OFF: u8 = 128;
 const TLS_MANAGED: u8 = 129;
+
+/// The byte before the size of the host's memory in a request to join.
+const MEMORY: u8 = 130;
 
 /// The status of a response that is not a refusal.
 const DONE: u16 = 200;
@@ -77,6 +81,21 @@ pub fn decode_join(caller: &Identity, body: &[u8]) -> Result<(JoinProofs, Member
         succession,
     };
     Ok((proofs, member))
+}
+
+/// Returns the bytes that begin the request to join of a host with this much memory.
+pub(super) fn encode_memory(bytes: u64) -> Vec<u8> {
+    [&[MEMORY][..], &bytes.to_le_bytes()].concat()
+}
+
+/// Decodes the memory at the start of a request to join, if it is there; returns the rest as well.
+pub(super) fn decode_memory(body: &[u8]) -> (Option<u64>, &[u8]) {
+    if let [MEMORY, rest @ ..] = body
+        && let Some((bytes, rest)) = rest.split_first_chunk()
+    {
+        return (Some(u64::from_le_bytes(*bytes)), rest);
+    }
+    (None, body)
 }
 
 /// Returns the byte that precedes the request to join of a host with this mode.

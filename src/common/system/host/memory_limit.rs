@@ -1,4 +1,6 @@
-//! The memory that this process may use, and the quota that fits into it.
+//! The memory that this process may use, and the rule that divides it between the store and the clients.
+//!
+//! The store needs 64 MiB and 1.5 times its quota, and the clients get an eighth of the memory.
 
 use std::fs;
 use std::path::Path;
@@ -8,8 +10,8 @@ use nix::sys::sysinfo::sysinfo;
 use super::cgroups::{ControlGroups, MOUNT};
 use super::procfs::SELF;
 
-/// Memory of a member with an empty store and a few clients, in bytes.
-const BASE_BYTES: u64 = 96 << 20;
+/// The part of the store's memory that does not depend on the quota, in bytes: the program and the buffers of the log.
+const BASE_BYTES: u64 = 64 << 20;
 
 /// The quota of a member with too little memory for the rule, so that it can still hold some configuration.
 const QUOTA_BYTES_MIN: u64 = 8 << 20;
@@ -27,12 +29,27 @@ pub fn read_for(groups: &ControlGroups) -> Option<u64> {
     host.into_iter().chain(group).min()
 }
 
-/// Returns the largest quota for a member with this much memory, in bytes.
+/// Returns the part of `memory` that is left to the clients' requests and responses, in bytes.
+pub fn client_share(memory: u64) -> u64 {
+    memory / 8
+}
+
+/// Returns the size of the largest store that fits into `memory` without any clients, in bytes.
 ///
-/// A member needs 96 MiB and twice its quota. A full store needs more than its counted size while all its keys are
-/// deleted or compacted, and the rest is for the log and the clients.
+/// A store needs up to 1.5 times its counted size while all its keys are deleted.
+pub fn largest_store(memory: u64) -> u64 {
+    (memory.saturating_sub(BASE_BYTES) / 3 * 2).max(QUOTA_BYTES_MIN)
+}
+
+/// Returns the largest quota for a member with this much memory, in bytes.
 pub fn largest_quota(memory: u64) -> u64 {
-    (memory.saturating_sub(BASE_BYTES) / 2).max(QUOTA_BYTES_MIN)
+    largest_store(memory - client_share(memory))
+}
+
+/// Returns the largest history of v2 events for a member with this much memory, in bytes. The history is part of
+/// the store.
+pub fn largest_watch_history(memory: u64) -> u64 {
+    memory / 16
 }
 
 /// Returns the lowest limit of `groups` and of their ancestors.
@@ -59,8 +76,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_quota_is_half_of_the_memory_beyond_the_base() {
-        for (memory_mib, quota_mib) in [(4192, 2048), (512, 208), (128, 16), (64, 8)] {
+    fn the_quota_is_two_thirds_of_what_the_base_and_the_clients_leave() {
+        for (memory_mib, quota_mib) in [(3584, 2048), (512, 256), (128, 32), (64, 8)] {
             assert_eq!(largest_quota(memory_mib << 20), quota_mib << 20);
         }
     }

@@ -146,7 +146,7 @@ ETCD_OPTIONS = [
     WatchHistory = value(&["watch-history"], &["ETCD_WATCH_HISTORY"], "COUNT", Some("100000"), Store,
         "Maximum number of events in the history, for watches that start at an earlier index."),
     WatchHistoryBytes = value(&["watch-history-bytes"], &["ETCD_WATCH_HISTORY_BYTES"], "BYTES", Some("67108864"), Store,
-        "Maximum size of the history in memory, in bytes."),
+        "Maximum size of the history in memory, in bytes. It is at most a sixteenth of the memory."),
     QuotaBackendBytes = value(&["quota-backend-bytes"], &["ETCD_QUOTA_BACKEND_BYTES"], "BYTES", Some("2147483648"), Store,
         "Maximum total size of the keys and values, in bytes (negative = unlimited). Above it, writes that add data are \
          refused (alarm NOSPACE). A member lowers it to what its memory holds. Use the same value on all members."),

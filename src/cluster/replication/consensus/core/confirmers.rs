@@ -1,7 +1,7 @@
 //! Chooses the followers that the leader asks to confirm a read.
 //!
 //! A quorum is enough, so the leader asks only the followers that answered first last time. If one
-//! of them has failed, the next heartbeat carries the query to all, and the choice changes.
+//! of them has failed, a heartbeat carries the query to all, and the choice changes.
 
 use oxetcd_base::cluster::MemberId;
 use oxetcd_base::cluster::quorum::majority;
@@ -25,17 +25,27 @@ impl Core {
     /// Records a follower's response to a heartbeat, if it has come in time to count for the query `context`.
     pub(super) fn record_confirmer(&mut self, follower: MemberId, context: &[u8]) {
         let pending = &self.raft.raft.read_only.pending_read_index;
-        let voters = &self.applier.configuration().voters;
         if pending.contains_key(context) {
             self.confirmers.retain(|id| *id != follower.get());
             self.confirmers.push_front(follower.get());
-            self.confirmers.retain(|id| voters.contains(id));
+        }
+    }
+
+    /// Stops relying on a follower that cannot be reached, and sends its pending query to all.
+    pub(super) fn forget_confirmer(&mut self, follower: MemberId) {
+        let Some(place) = self.confirmers.iter().position(|id| *id == follower.get()) else {
+            return;
+        };
+        self.confirmers.remove(place);
+        if self.raft.raft.pending_read_count() > 0 {
+            self.raft.ping();
         }
     }
 
     /// Returns the followers that complete a quorum, or `None` if all must be asked.
-    fn choose_confirmers(&self) -> Option<Vec<u64>> {
+    fn choose_confirmers(&mut self) -> Option<Vec<u64>> {
         let configuration = self.applier.configuration();
+        (self.confirmers).retain(|id| configuration.voters.contains(id));
         let needed = majority(configuration.voters.len()) - 1;
 
         // An unanswered query may mean that a chosen follower has failed.

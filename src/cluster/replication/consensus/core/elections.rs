@@ -103,6 +103,7 @@ impl Core {
     ///
     /// The timeout keeps its random part, and the leader's next message restores it in full.
     pub fn record_refusal(&mut self, member: MemberId) {
+        self.forget_confirmer(member);
         if self.leads() || self.leader() != Some(member) {
             return;
         }

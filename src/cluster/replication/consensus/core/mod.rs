@@ -507,6 +507,7 @@ impl Core {
     /// Records that a message to `member` could not be delivered.
     pub fn unreachable(&mut self, member: MemberId) {
         self.raft.report_unreachable(member.get());
+        self.forget_confirmer(member);
         if self.raft.raft.lead_transferee == Some(member.get()) {
             // Abort the leadership transfer. Otherwise it would block writes, and any other transfer, until it times out.
             self.raft.raft.abort_leader_transfer();

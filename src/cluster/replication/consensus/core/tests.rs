@@ -204,7 +204,7 @@ fn a_linearizable_read_at_a_follower_needs_a_majority() {
 
 #[test]
 fn a_leader_asks_only_a_quorum_to_confirm_a_read_until_one_of_them_fails() {
-    for size in [3, 5] {
+    for (size, is_noticed) in [(3, false), (3, true), (5, false), (5, true)] {
         let mut cluster = Cluster::new(size);
         let begin_read = |cluster: &mut Cluster| {
             let (response, receiver) = oneshot::channel();
@@ -234,7 +234,11 @@ fn a_leader_asks_only_a_quorum_to_confirm_a_read_until_one_of_them_fails() {
         let failed = quorum[0];
         let (_, mut delayed) = read(&mut cluster, failed);
         assert!(delayed.try_recv().is_err());
-        cluster.cores[0].raft.ping();
+        if is_noticed {
+            cluster.cores[0].unreachable(MemberId::new(failed).expect("not zero"));
+        } else {
+            cluster.cores[0].raft.ping();
+        }
         let mut heartbeats = finish_work(&mut cluster.cores[0]);
         heartbeats.retain(|message| message.to.get() != failed);
         cluster.deliver(heartbeats, size);

@@ -44,6 +44,11 @@ fn sort_from<T>(items: &mut [Keyed<'_, T>], offset: usize) {
         return;
     }
 
+    // Spare the many versions of one key a pass for each digit.
+    if items.iter().all(|keyed| keyed.key == items[0].key) {
+        return;
+    }
+
     for keyed in items.iter_mut() {
         keyed.digit = read_digit(keyed.key, offset);
     }

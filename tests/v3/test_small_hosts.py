@@ -176,6 +176,28 @@ def test_a_host_that_is_too_small_for_the_store_gets_no_seat(programs, folder):
         wait_for(small.is_voter, "the small host votes")
 
 
+def test_larger_members_keep_the_store_within_the_memory_of_one_that_is_down(programs, folder):
+    with MemoryCgroup(MEMORY) as cgroup, Processes(folder) as processes:
+        cluster = Cluster(programs / "etcd", processes)
+        *large, small = cluster.members
+        small.wrapper = cgroup.wrapper
+        with cluster:
+            wait_for(lambda: read_status(large[0], "dbSizeQuota") <= QUOTA, "the others know the small member's quota")
+            small.stop()
+            for member in large:
+                member.stop()
+                member.start()
+            wait_for(large[0].is_serving, "the large members serve")
+
+            # The old versions of this key alone would exceed the small member's memory.
+            for _ in range(MEMORY // MIB + 20):
+                large[0].gateway.put("overwritten", "v" * MIB)
+            cluster.leader().gateway.call("maintenance/defragment")
+            small.start()
+            wait_for(small.is_serving, "the small member catches up")
+            assert len(set(cluster.store_hashes())) == 1
+
+
 def test_a_member_without_space_drops_what_its_snapshot_covers(programs, folder):
     disk = folder / "disk"
     disk.mkdir()

@@ -355,6 +355,14 @@ pub enum LogEntry {
         member: MemberId,
         urls: Vec<String>,
     },
+    /// A command that records how many bytes a member's memory holds. Used from cluster version 11 on.
+    Capacity {
+        stamp: ClusterTime,
+        id: Option<CommandId>,
+        member: MemberId,
+        /// The capacity, or 0 if the member holds its whole quota.
+        bytes: u64,
+    },
     /// A command for the change history. It applies a keys file, undoes a change, or sets which
     /// prefixes the history tracks.
     History {
@@ -379,6 +387,7 @@ impl LogEntry {
             | Self::Records { id, .. }
             | Self::Decision { id, .. }
             | Self::History { id, .. }
+            | Self::Capacity { id, .. }
             | Self::ClientUrls { id, .. } => *id,
             Self::Authored { entry, .. } => entry.id(),
         }

@@ -29,6 +29,7 @@ impl Store {
             | LogEntry::Decision { .. }
             | LogEntry::History { .. }
             | LogEntry::Authored { .. }
+            | LogEntry::Capacity { .. }
             | LogEntry::ClientUrls { .. } => {}
         }
         budget.left == 0

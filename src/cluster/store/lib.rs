@@ -212,6 +212,17 @@ impl Store {
         self.members.entries().map(|entry| &entry.member)
     }
 
+    /// Lists the members whose memory lowers their quota, each with the bytes that it can hold.
+    pub fn capacities(&self) -> impl Iterator<Item = (MemberId, u64)> {
+        let capacities = self.members.capacities().iter();
+        capacities.map(|(id, bytes)| (*id, *bytes))
+    }
+
+    /// Returns whether the cluster version lets members record their capacities.
+    pub fn records_capacities(&self) -> bool {
+        self.accepts(migrate::Feature::Capacities)
+    }
+
     /// Returns a member's client URLs if it advertises several, and otherwise an empty slice.
     pub fn client_urls(&self, id: MemberId) -> &[String] {
         self.members

@@ -85,9 +85,11 @@ impl Membership {
     pub(super) async fn check_memory(&self, member: &Member, memory: u64) -> Result<(), Refusal> {
         let (bytes, is_forming) = {
             let store = &self.handle.applied().store;
-            // Leave out the old versions, because a compaction frees them.
-            let current = store.size().bytes - store.keyspace().past_bytes();
-            (current + store.count_index_bytes(), store.is_forming())
+            // Count the old versions too, because the host's first snapshot has them.
+            (
+                store.size().bytes + store.count_index_bytes(),
+                store.is_forming(),
+            )
         };
 
         // Accept a host of about this member's size, so that a cluster with too large a store can replace its members.
@@ -103,7 +105,7 @@ impl Membership {
         };
         self.decide(ClusterChange::MayJoin(request)).await?;
         Err(Refusal::conflict(format!(
-            "the {} MiB of memory of {} cannot hold the store of {} MiB: add memory to the host or cgroup, or delete keys",
+            "the {} MiB of memory of {} cannot hold the store of {} MiB: add memory to the host or cgroup, or delete keys and compact",
             memory >> 20,
             member.name,
             bytes >> 20

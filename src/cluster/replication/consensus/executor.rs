@@ -132,6 +132,7 @@ impl Executor {
             | LogEntry::Decision { .. }
             | LogEntry::History { .. }
             | LogEntry::Authored { .. }
+            | LogEntry::Capacity { .. }
             | LogEntry::ClientUrls { .. } => None,
         };
 

@@ -107,6 +107,13 @@ impl Store {
         self.no_change_response(Action::Update)
     }
 
+    pub(super) fn set_capacity(&mut self, id: MemberId, bytes: u64) -> Event {
+        if self.accepts(Feature::Capacities) {
+            self.members.set_capacity(id, bytes);
+        }
+        self.no_change_response(Action::Update)
+    }
+
     /// Writes the cluster's settings to `/_etcd/config`.
     pub(super) fn put_settings(&mut self, settings: &Bytes) -> Result<Event, Error> {
         let path = Path::parse(CONFIG).map_err(|error| self.bad_name(error))?;

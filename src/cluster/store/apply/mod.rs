@@ -216,6 +216,17 @@ impl Store {
                 }
                 Ok(Some(self.set_client_urls(*member, urls).into()))
             }
+            LogEntry::Capacity {
+                stamp,
+                id,
+                member,
+                bytes,
+            } => {
+                if !self.begin_entry(*stamp, *id) {
+                    return Ok(None);
+                }
+                Ok(Some(self.set_capacity(*member, *bytes).into()))
+            }
         }
     }
 

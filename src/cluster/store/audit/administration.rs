@@ -58,6 +58,7 @@ impl Store {
             LogEntry::V3 { .. }
             | LogEntry::Renewals { .. }
             | LogEntry::KeyRenewals { .. }
+            | LogEntry::Capacity { .. }
             | LogEntry::ClientUrls { .. }
             | LogEntry::History { .. }
             | LogEntry::Authored { .. } => None,

@@ -4,7 +4,9 @@ use bytes::Bytes;
 
 use oxetcd_base::cluster::{MemberId, Permit, PermitChange};
 
-use crate::encoding::binary::{Malformed, Reader, put_bytes, put_length, put_member_id};
+use crate::encoding::binary::{
+    Malformed, Reader, put_bytes, put_length, put_member_id, put_number,
+};
 use crate::encoding::kind;
 use crate::state::members::Members;
 use crate::state::permits::{Origin, Permits};
@@ -103,6 +105,46 @@ pub(crate) fn read_client_urls(
         if last.replace(id) >= Some(id) || !members.set_client_urls(id, urls(reader)?) {
             return Err(Malformed("client URLs are out of order, or of no member"));
         }
+    }
+    Ok(())
+}
+
+/// Encodes the bytes that a member can hold as the body of a log entry. 0 stands for its whole quota.
+pub fn encode_capacity(member: MemberId, bytes: u64) -> Bytes {
+    let mut out = vec![kind::SET_CAPACITY];
+    put_member_id(&mut out, member);
+    put_number(&mut out, bytes);
+    Bytes::from(out)
+}
+
+pub(super) fn decode_capacity(fields: &[u8]) -> Result<(MemberId, u64), Malformed> {
+    let mut reader = Reader::new(fields);
+    let decoded = (reader.member_id()?, reader.number()?);
+    reader.end()?;
+    Ok(decoded)
+}
+
+pub(crate) fn put_capacities(out: &mut Vec<u8>, members: &Members) {
+    put_length(out, members.capacities().len());
+    for (id, bytes) in members.capacities() {
+        put_member_id(out, *id);
+        put_number(out, *bytes);
+    }
+}
+
+pub(crate) fn read_capacities(
+    reader: &mut Reader<'_>,
+    members: &mut Members,
+) -> Result<(), Malformed> {
+    let mut last = None;
+    for _ in 0..reader.length()? {
+        let id = reader.member_id()?;
+        if last.replace(id) >= Some(id) || !members.set_capacity(id, reader.number()?) {
+            return Err(Malformed("capacities are out of order, or of no member"));
+        }
+    }
+    if members.capacities().is_empty() {
+        return Err(Malformed("the list of capacities is empty"));
     }
     Ok(())
 }

@@ -32,8 +32,8 @@ pub use decision_codec::encode_decision;
 use field_codec::{content, option, put_new, put_option, put_ttl, ttl};
 use host_codec::decode_host_change;
 pub use host_codec::encode_host_change;
-use member_codec::{decode_client_urls, decode_permit_change};
-pub use member_codec::{encode_client_urls, encode_permit_change};
+use member_codec::{decode_capacity, decode_client_urls, decode_permit_change};
+pub use member_codec::{encode_capacity, encode_client_urls, encode_permit_change};
 use renewal_codec::decode_key_renewals;
 pub use renewal_codec::encode_key_renewals;
 use transaction_codec::{put_transaction, transaction};
@@ -107,6 +107,7 @@ pub fn decode_stamped(bytes: &Bytes) -> Result<Stamped, Malformed> {
         | LogEntry::Decision { .. }
         | LogEntry::History { .. }
         | LogEntry::Authored { .. }
+        | LogEntry::Capacity { .. }
         | LogEntry::ClientUrls { .. } => Err(Malformed("not a command of cluster version 1")),
     }
 }
@@ -152,6 +153,15 @@ pub fn decode_entry(bytes: &Bytes) -> Result<LogEntry, Malformed> {
                 urls,
             })
         }
+        [kind::SET_CAPACITY, fields @ ..] => {
+            let (member, bytes) = decode_capacity(fields)?;
+            Ok(LogEntry::Capacity {
+                stamp,
+                id,
+                member,
+                bytes,
+            })
+        }
         [kind::CHANGE_HOSTS, fields @ ..] => {
             decode_host_change(fields).map(|change| LogEntry::Hosts { stamp, id, change })
         }
@@ -185,6 +195,7 @@ pub fn is_forwardable(body: &[u8]) -> bool {
         [kind::HISTORY, ..] => decode_history_entry(Reader::new(body)).is_ok(),
         [kind::RAISE_VERSION, fields @ ..] => decode_raise(fields).is_ok(),
         [kind::SET_CLIENT_URLS, fields @ ..] => decode_client_urls(fields).is_ok(),
+        [kind::SET_CAPACITY, fields @ ..] => decode_capacity(fields).is_ok(),
         [kind::CHANGE_HOSTS, fields @ ..] => decode_host_change(fields).is_ok(),
         [kind::CHANGE_RECORDS, fields @ ..] => decode_record_change(fields).is_ok(),
         // Allow a rollout decision to be forwarded, although only a leader creates one. A deposed

@@ -30,6 +30,7 @@ pub(crate) const CHANGE_RECORDS: u8 = 27;
 pub(crate) const STORE_DECISION: u8 = 28;
 pub(crate) const RENEW_KEYS: u8 = 29;
 pub(crate) const STORE_DECISION_WITH_DELTAS: u8 = 30;
+pub(crate) const SET_CAPACITY: u8 = 31;
 pub(crate) const AUTHORED: u8 = 45;
 pub(crate) const HISTORY: u8 = 46;
 /// The tag of the note that may follow the author of a command.

@@ -19,7 +19,7 @@ use crate::audit::AuditLog;
 use crate::codec::access_codec::rules;
 use crate::codec::decision_codec::read_table;
 use crate::codec::host_codec::hosts;
-use crate::codec::member_codec::{permits, read_client_urls};
+use crate::codec::member_codec::{permits, read_capacities, read_client_urls};
 use crate::encoding::binary::{Malformed, Reader, SHORT};
 use crate::migrate::Layout;
 use crate::migrate::rollouts::record_codec::records;
@@ -261,6 +261,9 @@ impl Decoder {
                         } else {
                             self.store.unmigrated_records = records(&mut reader)?;
                         }
+                    }
+                    if reader.left() > 0 && self.store.version >= ClusterVersion::V11 {
+                        read_capacities(&mut reader, &mut self.store.members)?;
                     }
                 }
 

@@ -10,7 +10,7 @@ use super::idempotency::{put_receipt, put_request};
 use crate::codec::access_codec::put_rules;
 use crate::codec::decision_codec::put_table;
 use crate::codec::host_codec::put_hosts;
-use crate::codec::member_codec::{put_client_urls, put_permits};
+use crate::codec::member_codec::{put_capacities, put_client_urls, put_permits};
 use crate::encoding::binary::{put_bytes, put_length, put_member_id, put_number, put_path};
 use crate::migrate::Layout;
 use crate::migrate::rollouts::record_codec::put_records;
@@ -173,7 +173,10 @@ fn put_head(out: &mut Vec<u8>, store: &Store) {
         put_client_urls(out, &store.members);
     }
 
-    let has_records = store.records.is_used() || store.unmigrated_records.is_used();
+    // Each of the remaining fields is present if it is used, or if a later one follows.
+    let has_capacities = !store.members.capacities().is_empty();
+    let has_records =
+        store.records.is_used() || store.unmigrated_records.is_used() || has_capacities;
     if store.hosts.is_managed || has_records {
         put_hosts(out, &store.hosts, layout);
     }
@@ -184,5 +187,8 @@ fn put_head(out: &mut Vec<u8>, store: &Store) {
         } else {
             put_records(out, &store.unmigrated_records);
         }
+    }
+    if has_capacities {
+        put_capacities(out, &store.members);
     }
 }

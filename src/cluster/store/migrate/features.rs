@@ -33,6 +33,7 @@ pub(crate) enum Feature {
     EventStatuses,
     WriteNotes,
     NamedExpiries,
+    Capacities,
 }
 
 impl Feature {
@@ -56,9 +57,11 @@ impl Feature {
             Self::SecretKeys | Self::Sites => ClusterVersion::V7,
             Self::CaRecords | Self::DecisionDeltas | Self::LargeApplies => ClusterVersion::V8,
             Self::SingleKeyApplies => ClusterVersion::V9,
-            Self::WatchedKeys | Self::EventStatuses | Self::WriteNotes | Self::NamedExpiries => {
-                ClusterVersion::V11
-            }
+            Self::WatchedKeys
+            | Self::EventStatuses
+            | Self::WriteNotes
+            | Self::NamedExpiries
+            | Self::Capacities => ClusterVersion::V11,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The store's table of cluster members and their client URLs, built by applying the Raft log.
+//! The store's table of cluster members, their client URLs and their capacities, built by applying the Raft log.
 
 use imbl::OrdMap;
 
@@ -9,6 +9,8 @@ pub(crate) struct Members {
     by_id: OrdMap<MemberId, Entry>,
     /// The client URLs of each member that advertises more than one. Empty below cluster version 4.
     client_urls: OrdMap<MemberId, Vec<String>>,
+    /// The bytes that each member can hold whose memory lowers its quota. Empty below cluster version 11.
+    capacities: OrdMap<MemberId, u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,6 +39,7 @@ impl Members {
 
     pub(crate) fn remove(&mut self, id: MemberId) -> Option<Entry> {
         self.client_urls.remove(&id);
+        self.capacities.remove(&id);
         self.by_id.remove(&id)
     }
 
@@ -51,6 +54,21 @@ impl Members {
             self.client_urls.insert(id, urls);
         } else {
             self.client_urls.remove(&id);
+        }
+        is_kept
+    }
+
+    pub(crate) fn capacities(&self) -> &OrdMap<MemberId, u64> {
+        &self.capacities
+    }
+
+    /// Sets a member's capacity. If `bytes` is 0 or `id` is not a member, clears it and returns false.
+    pub(crate) fn set_capacity(&mut self, id: MemberId, bytes: u64) -> bool {
+        let is_kept = bytes > 0 && self.by_id.contains_key(&id);
+        if is_kept {
+            self.capacities.insert(id, bytes);
+        } else {
+            self.capacities.remove(&id);
         }
         is_kept
     }

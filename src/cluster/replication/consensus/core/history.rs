@@ -101,8 +101,8 @@ impl Core {
         1 + 2 * behind
     }
 
-    /// Requests a compaction if this follower's old v3 versions are about to raise its alarm. The
-    /// leader does not know the quota of a member with less memory. Called once per tick.
+    /// Requests a compaction if this follower's old v3 versions are about to raise its alarm. Below
+    /// cluster version 11, the leader does not know the quota of a member with less memory. Called once per tick.
     pub(super) fn request_compaction(&mut self, now: Duration) {
         if self.leads() || self.keeps_history || self.leader().is_none() {
             return;

@@ -131,6 +131,10 @@ pub struct Core {
     keeps_history: bool,
     /// The compacted revision and the time at which this follower last requested a compaction.
     compaction_requested: Option<(Revision, Duration)>,
+    /// The smallest capacity that another member has recorded in the store.
+    peer_capacity: Option<u64>,
+    /// The time at which this member last asked to record its own capacity.
+    capacity_sent_at: Option<Duration>,
     /// The wall-clock time at which this process's monotonic clock read zero, if known.
     wall_clock: Option<WallTime>,
     peer_activity: members::PeerActivity,
@@ -225,6 +229,8 @@ impl Core {
             maintained_revision: None,
             keeps_history: false,
             compaction_requested: None,
+            peer_capacity: None,
+            capacity_sent_at: None,
             wall_clock: None,
             peer_activity: members::PeerActivity::new(now),
             full_quorum: missing_voters::FullQuorum::default(),
@@ -454,6 +460,7 @@ impl Core {
         self.watch_disk(now);
         self.report_missing_entries(now);
         self.maintain_quota();
+        self.record_capacity(now);
         self.request_compaction(now);
         self.maintain_alarms(now);
 

@@ -1,10 +1,20 @@
 //! Decides the quota that this member enforces: the configured one, or less if its memory holds less.
 //!
-//! Any member's alarm stops the writes of the whole cluster, so the smallest member sets the limit.
+//! The smallest member sets the limit. It records its capacity in the store, so that the others
+//! compact and refuse writes by it, also while that member lags or is down.
 
-use oxetcd_store::{Alarm, Store};
+use std::time::Duration;
+
+use oxetcd_store::{Alarm, Store, codec};
 
 use super::Core;
+use crate::consensus::message::Forwarded;
+
+/// The time after which a member repeats the command that records its capacity.
+const RECORD_WAIT: Duration = Duration::from_secs(2);
+
+/// The fraction of another member's capacity that its history of v2 events is assumed to take at most.
+const EVENTS_DIVISOR: u64 = 8;
 
 /// The headroom of a store that is larger than the memory allows at the start, as a fraction of its size.
 const HEADROOM_DIVISOR: u64 = 16;
@@ -39,6 +49,12 @@ impl Core {
             self.floor.record_commit(last);
         }
 
+        let me = self.settings.member;
+        self.peer_capacity = self.applier.with_store(|store| {
+            let others = store.capacities().filter(|(member, _)| *member != me);
+            others.map(|(_, bytes)| bytes).min()
+        });
+
         let (used, has_alarm) = self.applier.with_store(|store| {
             // Count as a leader does, because this member may become the leader.
             let used = self.count_bytes(store, self.keeps_history) + self.count_overhead(store);
@@ -61,17 +77,49 @@ impl Core {
         self.metrics.overhead_bytes.set(overhead);
     }
 
+    /// Records this member's capacity in the store, if its memory lowers its quota. Called once per tick.
+    pub(super) fn record_capacity(&mut self, now: Duration) {
+        let me = self.settings.member;
+        let lowered =
+            (self.find_own_capacity()).filter(|bytes| Some(*bytes) < self.settings.store_bytes_max);
+        let differs = self.applier.with_store(|store| {
+            let recorded = store.capacities().find(|(member, _)| *member == me);
+            store.records_capacities()
+                && store.member(me).is_some()
+                && recorded.map(|(_, bytes)| bytes) != lowered
+        });
+        let is_in_flight =
+            (self.capacity_sent_at).is_some_and(|at| now.saturating_sub(at) < RECORD_WAIT);
+        if !differs || is_in_flight || !self.floor.is_fixed || self.leader().is_none() {
+            return;
+        }
+
+        self.capacity_sent_at = Some(now);
+        let command = Forwarded {
+            id: self.writes.next_id(),
+            command: codec::encode_capacity(me, lowered.unwrap_or(0)),
+        };
+        self.propose_or_forward(vec![command], now);
+    }
+
     /// Returns the size at which the alarm stops writes to `store`, or `None` if there is no limit.
     pub(super) fn find_quota(&self, store: &Store) -> Option<u64> {
         let configured = self.settings.store_bytes_max?;
-        let Some(capacity) = self.settings.capacity else {
-            return Some(configured);
-        };
+        let own = (self.find_own_capacity())
+            .map(|bytes| bytes.saturating_sub(self.count_overhead(store)));
+        let of_peer = self.peer_capacity.map(|bytes| {
+            // A smaller member keeps a shorter history of events than this one.
+            let event_bytes = (store.size().event_bytes as u64).min(bytes / EVENTS_DIVISOR);
+            bytes.saturating_sub(count_overhead(store, event_bytes, bytes))
+        });
 
-        let capacity = capacity.max(self.floor.bytes);
-        let fitting = capacity.saturating_sub(self.count_overhead(store));
+        let fitting = own.into_iter().chain(of_peer).min();
         // Keep it above 0, which stands for no limit in the metrics.
-        Some(configured.min(fitting.max(1)))
+        Some(fitting.map_or(configured, |bytes| configured.min(bytes.max(1))))
+    }
+
+    fn find_own_capacity(&self) -> Option<u64> {
+        Some(self.settings.capacity?.max(self.floor.bytes))
     }
 
     /// Returns the store size to compare with the quota.
@@ -85,17 +133,19 @@ impl Core {
     /// The exemption is capped, because the leader could be configured to retain the history
     /// instead of compacting it.
     pub(super) fn lag_bytes(&self) -> usize {
-        let share = self.settings.capacity.unwrap_or(u64::MAX) / LAG_DIVISOR;
+        let smallest = self
+            .settings
+            .capacity
+            .into_iter()
+            .chain(self.peer_capacity)
+            .min();
+        let share = smallest.unwrap_or(u64::MAX) / LAG_DIVISOR;
         (usize::try_from(share).unwrap_or(usize::MAX)).clamp(LAG_BYTES_MIN, LAG_BYTES_MAX)
     }
 
-    /// Returns the bytes that use up the capacity, and do not count towards the quota.
     fn count_overhead(&self, store: &Store) -> u64 {
-        let histories = (store.size().event_bytes + store.count_audit_bytes()) as u64;
-        // Deleting keys does not shrink the histories. Let them take at most half of the capacity,
-        // so that it can always end the alarm.
-        let histories_max = self.settings.capacity.unwrap_or(u64::MAX) / 2;
-        store.count_index_bytes() as u64 + histories.min(histories_max)
+        let capacity = self.settings.capacity.unwrap_or(u64::MAX);
+        count_overhead(store, store.size().event_bytes as u64, capacity)
     }
 
     /// Returns the store size without up to [`Core::lag_bytes`] of old v3 key versions, if automatic compaction
@@ -113,4 +163,12 @@ impl Core {
         };
         (store.size().bytes - keyspace.past_bytes().min(allowance)) as u64
     }
+}
+
+/// Returns the bytes that use up a member's `capacity`, and do not count towards the quota.
+fn count_overhead(store: &Store, event_bytes: u64, capacity: u64) -> u64 {
+    let histories = event_bytes + store.count_audit_bytes() as u64;
+    // Deleting keys does not shrink the histories. Let them take at most half of the capacity,
+    // so that it can always end the alarm.
+    store.count_index_bytes() as u64 + histories.min(capacity / 2)
 }

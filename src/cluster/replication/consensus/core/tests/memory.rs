@@ -2,7 +2,7 @@
 
 use oxetcd_base::access::ranges::KeyRange;
 use oxetcd_store::mvcc::{Delete, KeyValue, OpResult, Range, Renewals};
-use oxetcd_store::{Alarm, Stamped};
+use oxetcd_store::{Alarm, Stamped, image};
 
 use super::*;
 use crate::consensus::message::{LeaseRequest, RaftMessage};
@@ -370,4 +370,34 @@ fn a_follower_with_less_memory_has_the_history_compacted_before_its_alarm() {
     }
     assert!(!has_alarm(&mut cluster));
     assert!(read_compacted(&cluster) > start);
+}
+
+#[test]
+fn the_others_keep_to_the_capacity_of_a_member_that_is_down() {
+    let mut cluster = Cluster::with_store(3, &store_with(3, 0));
+    set_capacity(&mut cluster.cores[0], 4 << 30);
+    set_capacity(&mut cluster.cores[2], 100_000);
+    assert!(!has_alarm(&mut cluster));
+    for core in &mut cluster.cores {
+        core.record_capacity(NOW);
+    }
+    cluster.run(3);
+
+    // The record outlasts a restart of the others, which read it from their snapshots.
+    let image = cluster.cores[0]
+        .applier
+        .with_store(|store| Vec::from_iter(image::encode(store)).concat());
+    let store = image::decode(&image, HistoryLimits::default()).expect("a valid image");
+    let small = cluster.cores[2].settings.member;
+    assert_eq!(Vec::from_iter(store.capacities()), [(small, 100_000)]);
+
+    let mut restarted = Cluster::with_store(3, &store);
+    restarted.cores.pop();
+    set_capacity(&mut restarted.cores[0], 4 << 30);
+    let leader = &mut restarted.cores[0];
+    leader.maintain_quota();
+    assert_eq!(
+        leader.find_quota(&store),
+        Some(100_000 - store.count_index_bytes() as u64)
+    );
 }

@@ -30,7 +30,7 @@ pub fn read_for(groups: &ControlGroups) -> Option<u64> {
 }
 
 /// Returns the part of `memory` that is left to the clients' requests and responses, in bytes.
-pub fn client_share(memory: u64) -> u64 {
+pub(crate) fn client_share(memory: u64) -> u64 {
     memory / 8
 }
 

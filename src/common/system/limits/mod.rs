@@ -19,6 +19,7 @@ use tracing::warn;
 use self::queues::Queues;
 use crate::config::ClientLimits;
 use crate::host::log_limit::{LogLimit, network};
+use crate::host::memory_limit;
 
 /// File descriptors for the log, snapshots, and the connections that this member opens.
 const FILES_RESERVED: usize = 40;
@@ -44,6 +45,23 @@ pub enum Resource {
 
 /// The number of resources.
 const RESOURCES: usize = 5;
+
+/// The memory that is allowed for a long response while it is sent in chunks, in bytes.
+const LONG_RESPONSE_BYTES: usize = 256 << 10;
+
+impl ClientLimits {
+    /// Lowers the limits on buffered requests and responses, so that each uses half of the clients' share of `memory`
+    /// bytes. The defaults fit into 4 GiB.
+    pub fn within(&self, memory: Option<u64>) -> Self {
+        let share = memory_limit::client_share(memory.unwrap_or(u64::MAX));
+        let half = usize::try_from(share / 2).unwrap_or(usize::MAX);
+        Self {
+            request_bytes: self.request_bytes.min(half),
+            long_responses: self.long_responses.min(half / LONG_RESPONSE_BYTES),
+            ..*self
+        }
+    }
+}
 
 /// The limits of one resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

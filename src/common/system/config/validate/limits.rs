@@ -4,13 +4,9 @@ use super::Merged;
 use crate::config::errors::ConfigError;
 use crate::config::table::OptionId;
 use crate::config::values::{self, invalid};
-use crate::host::memory_limit;
 
 /// The largest `-max-value-bytes`: a write with a value and a previous value fits into an entry of the log.
 const VALUE_BYTES_MAX: usize = 30 << 20;
-
-/// The memory that is allowed for a long response while it is sent in chunks, in bytes.
-const LONG_RESPONSE_BYTES: usize = 256 << 10;
 
 /// The resource limits of clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,20 +23,6 @@ pub struct ClientLimits {
     pub request_bytes: usize,
     /// Number of long responses that are being sent.
     pub long_responses: usize,
-}
-
-impl ClientLimits {
-    /// Lowers the limits on buffered requests and responses, so that each uses half of the clients' share of `memory`
-    /// bytes. The defaults fit into 4 GiB.
-    pub fn within(&self, memory: Option<u64>) -> Self {
-        let share = memory_limit::client_share(memory.unwrap_or(u64::MAX));
-        let half = usize::try_from(share / 2).unwrap_or(usize::MAX);
-        Self {
-            request_bytes: self.request_bytes.min(half),
-            long_responses: self.long_responses.min(half / LONG_RESPONSE_BYTES),
-            ..*self
-        }
-    }
 }
 
 impl Merged {

@@ -7,11 +7,9 @@ use tracing::{info, warn};
 use oxetcd_store::{Alarm, AlarmChange, Command, codec};
 
 use super::Core;
-use crate::consensus::message::{Forwarded, RaftKind, RaftMessage};
+use super::propose::OWN_COMMAND_WAIT;
+use crate::consensus::message::{RaftKind, RaftMessage};
 use crate::consensus::response::Refused;
-
-/// Time to wait for a proposed alarm change to be applied before proposing it again.
-const CHANGE_WAIT: Duration = Duration::from_secs(2);
 
 /// The minimum interval between leadership transfers caused by a full disk. The limit is needed
 /// because a transfer blocks all writes, including the deletes that would free space.
@@ -122,7 +120,7 @@ impl Core {
         let is_in_flight = |sent: &Sent| {
             sent.term == term
                 && sent.changes == changes
-                && now.saturating_sub(sent.at) < CHANGE_WAIT
+                && now.saturating_sub(sent.at) < OWN_COMMAND_WAIT
         };
         if self.alarms.sent.as_ref().is_some_and(is_in_flight) {
             return;
@@ -142,10 +140,7 @@ impl Core {
                 alarm,
                 is_active,
             });
-            Forwarded {
-                id: self.writes.next_id(),
-                command: codec::encode_command(&command),
-            }
+            codec::encode_command(&command)
         });
         let commands = commands.collect();
 
@@ -154,7 +149,7 @@ impl Core {
             at: now,
             changes,
         });
-        self.propose_or_forward(commands, now);
+        self.send_own_commands(commands, now);
     }
 
     /// Transfers leadership to a voter whose disk is not full, if there is one.

@@ -12,7 +12,7 @@ use oxetcd_store::mvcc::{self, Keyspace, Operation, Revision};
 use oxetcd_store::{ClusterTime, Store};
 
 use super::Core;
-use crate::consensus::message::Forwarded;
+use super::propose::OWN_COMMAND_WAIT;
 
 /// The fraction of the quota (1/64) that old v3 key versions must exceed before they are compacted
 /// to free space. Without this threshold, a nearly full store would be compacted after every write.
@@ -23,9 +23,6 @@ const QUOTA_SHARE_MIN: u64 = 64;
 /// The size of the v3 history above which compaction is urgent, as a fraction of [`Core::lag_bytes`].
 /// If the store is also near its quota, the leader compacts at once, instead of at the next heartbeat.
 const URGENT_DIVISOR: usize = 4;
-
-/// The time after which a follower repeats its request for a compaction.
-const REQUEST_WAIT: Duration = Duration::from_secs(2);
 
 impl Core {
     /// Records whether the operator has configured a retention for the v3 history. A configured
@@ -123,7 +120,7 @@ impl Core {
             return;
         };
         let is_in_flight = |(earlier, at): (Revision, Duration)| {
-            earlier == compacted && now.saturating_sub(at) < REQUEST_WAIT
+            earlier == compacted && now.saturating_sub(at) < OWN_COMMAND_WAIT
         };
         if self.compaction_requested.is_some_and(is_in_flight) {
             return;
@@ -131,11 +128,8 @@ impl Core {
 
         info!(revision, "requesting a compaction to stay within the quota");
         self.compaction_requested = Some((compacted, now));
-        let request = Forwarded {
-            id: self.writes.next_id(),
-            command: mvcc::encode(&Principal::Root, &Operation::Compact(revision)),
-        };
-        self.propose_or_forward(vec![request], now);
+        let request = mvcc::encode(&Principal::Root, &Operation::Compact(revision));
+        self.send_own_commands(vec![request], now);
     }
 
     fn needs_space(&self, store: &Store) -> bool {

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use raft::eraftpb::{self, MessageType};
 use tracing::debug;
 
@@ -20,6 +21,9 @@ use crate::consensus::message::{Body, Forwarded, Message};
 /// The maximum drift of the stored offset between cluster time and wall time before the leader
 /// corrects it. The usual clock skew between hosts stays below this limit.
 const WALL_CLOCK_ERROR_MAX: Duration = Duration::from_secs(10);
+
+/// The time that a member waits for one of its own commands to be applied before it sends it again.
+pub(super) const OWN_COMMAND_WAIT: Duration = Duration::from_secs(2);
 
 impl Core {
     /// Queues a client's write for proposal, or refuses it if the disk is too full.
@@ -47,7 +51,18 @@ impl Core {
         }
     }
 
-    pub(super) fn propose_or_forward(&mut self, commands: Vec<Forwarded>, now: Duration) {
+    /// Proposes or forwards encoded commands that this member issues by itself. Unlike a client's
+    /// writes, they are not retried, so the caller repeats them after [`OWN_COMMAND_WAIT`].
+    pub(super) fn send_own_commands(&mut self, commands: Vec<Bytes>, now: Duration) {
+        let commands = commands.into_iter().map(|command| Forwarded {
+            id: self.writes.next_id(),
+            command,
+        });
+        let commands = commands.collect();
+        self.propose_or_forward(commands, now);
+    }
+
+    fn propose_or_forward(&mut self, commands: Vec<Forwarded>, now: Duration) {
         if commands.is_empty() {
             return;
         }

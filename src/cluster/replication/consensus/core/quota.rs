@@ -8,10 +8,7 @@ use std::time::Duration;
 use oxetcd_store::{Alarm, Store, codec};
 
 use super::Core;
-use crate::consensus::message::Forwarded;
-
-/// The time after which a member repeats the command that records its capacity.
-const RECORD_WAIT: Duration = Duration::from_secs(2);
+use super::propose::OWN_COMMAND_WAIT;
 
 /// The fraction of another member's capacity that its history of v2 events is assumed to take at most.
 const EVENTS_DIVISOR: u64 = 8;
@@ -89,17 +86,14 @@ impl Core {
                 && recorded.map(|(_, bytes)| bytes) != lowered
         });
         let is_in_flight =
-            (self.capacity_sent_at).is_some_and(|at| now.saturating_sub(at) < RECORD_WAIT);
+            (self.capacity_sent_at).is_some_and(|at| now.saturating_sub(at) < OWN_COMMAND_WAIT);
         if !differs || is_in_flight || !self.floor.is_fixed || self.leader().is_none() {
             return;
         }
 
         self.capacity_sent_at = Some(now);
-        let command = Forwarded {
-            id: self.writes.next_id(),
-            command: codec::encode_capacity(me, lowered.unwrap_or(0)),
-        };
-        self.propose_or_forward(vec![command], now);
+        let command = codec::encode_capacity(me, lowered.unwrap_or(0));
+        self.send_own_commands(vec![command], now);
     }
 
     /// Returns the size at which the alarm stops writes to `store`, or `None` if there is no limit.

@@ -349,6 +349,74 @@ fn a_voter_gives_a_worker_time_to_load_a_new_hook() {
     }
 }
 
+/// Returns a site whose voter m3 is down, and whose other hosts have passed with the hook file `old`.
+fn with_old_file() -> Site {
+    let mut site = Site::new("");
+    site.voters = Vec::from(["m1", "m2", "m3"].map(String::from));
+    for host in ["m1", "m2", "w1", "w2"] {
+        site.reports.insert(host.into(), ObservedHost::default());
+        site.file("old").pass(host, 1);
+    }
+    site.wait(1);
+    site
+}
+
+#[test]
+fn a_voter_gives_a_worker_time_to_receive_an_edit() {
+    let mut site = with_old_file();
+    assert_eq!(site.file("new").ask("m1", 1), "w1 goes first");
+    site.update("w1", 1);
+    assert_eq!(site.ask("m1", 1), "ok");
+}
+
+#[test]
+fn a_voter_does_not_wait_with_an_edit_that_has_passed_earlier() {
+    let mut site = with_old_file();
+    site.file("new").update("w1", 1);
+    site.wait(100);
+    assert_eq!(site.ask("m1", 1), "ok");
+}
+
+#[test]
+fn a_worker_that_was_skipped_for_one_change_goes_first_with_the_next() {
+    let mut site = with_old_file();
+    site.switch_off("w2");
+    assert_eq!(site.file("new").ask("m1", 1), "w1 goes first");
+    site.is_overdue = true;
+    site.update("m1", 1);
+    site.is_overdue = false;
+    site.wait(100);
+
+    assert_eq!(site.ask("m1", 2), "w1 goes first");
+}
+
+#[test]
+fn the_request_of_a_worker_without_reports_does_not_block_a_voter_for_ever() {
+    let mut site = reporting("m1 m2 m3");
+    site.pass("w1/wide", 1);
+    site.pass("w1/other", 1);
+    site.switch_off("m3");
+    assert_eq!(site.ask("w1/other", 2), "ok");
+    assert_ne!(site.ask("w1/wide", 2), "ok");
+    site.pass("w1/other", 2);
+
+    assert_eq!(site.ask("m1/wide", 2), "w1 goes first");
+    site.is_overdue = true;
+    assert_eq!(site.ask("m1/wide", 2), "ok");
+}
+
+#[test]
+fn a_worker_goes_first_if_the_voter_was_lost_while_no_rollout_existed() {
+    let mut site = reporting("m1 m2 m3 w1");
+    for host in ["m1", "m2", "m3", "w1"] {
+        assert_eq!(site.send(&format!("{host}/wide"), RolloutStep::Leave), "ok");
+    }
+    site.switch_off("m3");
+
+    site.facts.has_never_passed = true;
+    assert_eq!(site.ask("m1", 1), "w1 goes first");
+}
+
 /// Returns a site whose `hosts` serve the web service. The voter m3 has no hook and is down, and so is
 /// the web service of the voter m1. If `is_degraded`, m1 has a second service, which works.
 fn with_broken_voter(hosts: &'static str, is_degraded: bool) -> Site {

@@ -72,8 +72,8 @@ pub(in crate::coordinator) fn admit(
     id: WaiterId<'_>,
     is_overdue: bool,
 ) -> Answer {
-    // The request may have created the first rollout, before which the records name no voters.
-    if state.voters.is_empty() {
+    // The request may have created the only rollout, and the voters are not recorded while there is none.
+    if evidence.has_fresh_reports {
         note_voters(state, evidence);
     }
 

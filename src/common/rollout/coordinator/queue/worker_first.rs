@@ -45,9 +45,14 @@ impl<'a> Queue<'a> {
         let list_asking = || asking.iter().map(|(host, _)| *host);
 
         // Wait without a time limit for a worker that has asked, because the outage that has taken
-        // the silent voter can hold that worker up too.
+        // the silent voter can hold that worker up too. That requires the worker's reports, without
+        // which its request would outlive it.
         if let Some(free) = list_asking().find(|host| self.list_awaited(host, own).is_none()) {
-            return Some(to_blocker(free));
+            let record = self.state.hosts.get(free);
+            if record.is_some_and(|record| record.has_reported) {
+                return Some(to_blocker(free));
+            }
+            return Some(to_limited_blocker(free));
         }
 
         // Do not let a blocked worker hold anybody up if the rollout goes on without it.
@@ -60,18 +65,20 @@ impl<'a> Queue<'a> {
             return Some(to_blocker(blocked));
         }
 
+        // An edit reaches the hosts in any order, so a worker may be about to get it. Wait even for
+        // a worker that was skipped before, because it may not have needed that earlier change.
+        let is_new_edit = is_new_edit(waiter.planned.host, own);
         let will_ask = |host: &str, worker: &Participant| {
-            let needs_turn = !worker.has_passed_with(wanted) || worker.owed_restart().is_some();
-            needs_turn && worker.priority != Priority::Skipped && self.can_ask(host, worker)
+            let needs_turn =
+                is_new_edit || !worker.has_passed_with(wanted) || worker.owed_restart().is_some();
+            needs_turn && self.can_ask(host, worker)
         };
         let host = expected
             .into_iter()
             .find(|(host, hook)| will_ask(host, hook.participant))
             .map(|(host, _)| host)
             .or_else(|| self.find_joining_worker(own.rollout))?;
-        Some(Blocker::Obstacle(Obstacle::Precedence {
-            host: host.clone(),
-        }))
+        Some(to_limited_blocker(host))
     }
 
     /// Returns a worker that may be about to join `rollout`, if the hook is new and only voters have loaded it.
@@ -184,4 +191,18 @@ impl<'a> Queue<'a> {
             ),
         }
     }
+}
+
+/// Returns whether `hook` on `host` has an edited file that has not succeeded on any other host.
+fn is_new_edit(host: &str, hook: Hook<'_>) -> bool {
+    let own = hook.participant;
+    let mut others = hook.rollout.others(host);
+    own.has_edited_file() && others.all(|(_, other)| other.installed.file != own.hook.file)
+}
+
+/// Returns a blocker that the voter may skip if `worker` does not begin in time.
+fn to_limited_blocker(worker: &str) -> Blocker {
+    Blocker::Obstacle(Obstacle::Precedence {
+        host: worker.to_owned(),
+    })
 }

@@ -27,6 +27,8 @@ echo "$*" >>/var/lib/systemctl
 [ "$*" != "show --value --property=SoftRebootsCount" ] || { read -r count </var/lib/soft-reboots; echo "$count"; }
 [ "$1" != reboot ] || echo "$SYSTEMCTL_SKIP_AUTO_SOFT_REBOOT" >/var/lib/skips-soft-reboot
 [ ! -e "/var/lib/fails-$1" ] || { echo "Access denied" >&2; exit 1; }
+[ ! -e "/var/lib/kills-$1" ] || kill $$
+[ ! -e "/var/lib/prints-$1" ] || { read -r output <"/var/lib/prints-$1"; echo "$output"; }
 """
 ENTER = """
 mount --bind "$0/machine-id" /etc/machine-id
@@ -318,6 +320,21 @@ def test_an_interrupted_reboot_is_undone(machines, number):
     assert finishing.wait(TIMEOUT) == 0
     assert ("called the reboot off" in rebooting.log()) == (number == signal.SIGINT)
     assert (w1.list_drains(), read_lock(n1)["holders"], w1.count_reboots()) == ([], [], 0)
+
+
+@pytest.mark.parametrize("fate", ["prints", "kills"])
+def test_a_shutdown_that_kills_systemctl_keeps_the_lock_and_the_drain(machines, fate):
+    n1, _, _, w1, _ = machines
+    (w1.root / "lib/kills-reboot").touch()
+    (w1.root / f"lib/{fate}-is-system-running").write_text("stopping\n")
+
+    rebooting = w1.start("reboot")
+    assert rebooting.wait(TIMEOUT) == 1
+    held = w1.list_drains(), read_lock(n1)["holders"]
+    w1.finish()
+
+    assert held == (["reboot"], [w1.id]), rebooting.log()
+    assert (w1.list_drains(), read_lock(n1)["holders"]) == ([], [])
 
 
 def test_a_soft_reboot_counts_and_a_lost_announcer_needs_a_release(machines):

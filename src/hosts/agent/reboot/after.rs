@@ -159,7 +159,7 @@ pub(super) async fn undo(
     pending: &Pending,
     boot: &str,
 ) -> Result<bool, RebootFailure> {
-    if !pending.is_revocable(boot) || system::is_stopping().await {
+    if !pending.is_revocable(boot) || system::may_be_stopping().await {
         let lock = Lock::read(session.client()).await?;
         if lock.claim(&identify(pending)).is_held() {
             return Ok(false);

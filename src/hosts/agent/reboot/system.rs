@@ -78,15 +78,19 @@ pub(super) async fn reboot() -> Result<(), RebootError> {
     require(&["reboot"]).await.map(drop)
 }
 
-pub(super) async fn is_stopping() -> bool {
+/// Returns whether this host may be shutting down.
+pub(super) async fn may_be_stopping() -> bool {
     let mut command = Command::new("systemctl");
     command.arg("is-system-running");
 
-    // Ignore the exit status, which is a failure in every state but `running`.
+    // Ignore the exit code, which is a failure in every state but `running`.
     let mut state = Vec::new();
     let keep = |bytes: &[u8]| state.extend_from_slice(bytes);
-    let _ = process::run(&mut command, Duration::MAX, keep, |_| {}).await;
-    state.trim_ascii() == b"stopping"
+    let status = process::run(&mut command, Duration::MAX, keep, |_| {}).await;
+
+    // A shutdown sends SIGTERM to every process of the caller's unit, so it can kill this query too.
+    let was_killed = status.is_ok_and(|status| status.code().is_none());
+    was_killed || state.trim_ascii() == b"stopping"
 }
 
 /// Runs systemctl, and returns its output if it succeeds. A timeout would leave the outcome unknown.

@@ -136,6 +136,9 @@ scenario_units_direct_restart() { # optional
   within 2 units_is_withdrawn direct
   within 30 units_is_announced direct
   host_run h1 systemctl restart direct
+  # A change is not blamed for a service that was down before it.
+  within 30 units_is_announced direct
+  within 30 units_run 'etcdctl status .'
 
   # The next version is active again before any check sees its crash.
   printf '%s\n' 'restart: direct' 'healthy-for: 10' | units_write services/direct/service.yaml

@@ -195,6 +195,7 @@ def test_larger_members_keep_the_store_within_the_memory_of_one_that_is_down(pro
             cluster.leader().gateway.call("maintenance/defragment")
             small.start()
             wait_for(small.is_serving, "the small member catches up")
+            assert small.read_log().count("receiving snapshot") == small.read_log().count("installed a snapshot")
             assert len(set(cluster.store_hashes())) == 1
 
 

@@ -357,6 +357,10 @@ impl Core {
                     debug!(from = %message.from, "entries dropped, the disk or the memory is full");
                     return;
                 }
+                if self.follows_waiting_snapshot(&raft) {
+                    debug!(from = %message.from, "entries dropped, a snapshot is not installed yet");
+                    return;
+                }
 
                 // A heartbeat's commit index ends at this member's log, but an append has the leader's.
                 if raft.kind == RaftKind::Append && raft.term >= self.term() {

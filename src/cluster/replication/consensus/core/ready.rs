@@ -12,7 +12,7 @@ use super::{Core, WalWrite, Work};
 use crate::consensus::adapter::convert;
 use crate::consensus::core::snapshot_schedule::{SnapshotJob, total_bytes};
 use crate::consensus::input::LoadStore;
-use crate::consensus::message::{Body, Message, RaftKind};
+use crate::consensus::message::{Body, Message, RaftKind, RaftMessage};
 use crate::consensus::pending::ready::PendingReady;
 use crate::consensus::shared::Shared;
 use crate::wal::{Batch, SnapshotMeta};
@@ -111,6 +111,15 @@ impl Core {
         let (message, load) = self.received.take()?;
         self.step(message, now);
         Some(load)
+    }
+
+    /// Returns whether `message` is an append that does not fit the log, while a received snapshot waits.
+    /// The caller drops it, because a rejection would make the leader send that snapshot again.
+    pub(super) fn follows_waiting_snapshot(&self, message: &RaftMessage) -> bool {
+        let log = &self.raft.raft.raft_log;
+        self.received.is_some()
+            && message.kind == RaftKind::Append
+            && !log.match_term(message.index, message.log_term)
     }
 
     /// Takes the raft crate's next `Ready`, adds its disk writes and messages to `work`, and

@@ -365,9 +365,12 @@ impl Listener {
             &[&peer.name],
             started,
         );
-        // Before the response to the sender, which continues from the snapshot once it has the response.
+
         let permit = slot;
         (self.handlers.inbox)(Report::Received(Received { message, permit }));
+        // Respond only when the slot is free again, which shows that the driver has the snapshot. The sender then
+        // continues with the entries after it. If those came first, their rejection would cause a second transfer.
+        drop(self.snapshot_slot.acquire().await);
         stream.send(Kind::Stored, &[]).await
     }
 

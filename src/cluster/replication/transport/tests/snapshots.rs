@@ -3,6 +3,8 @@
 use std::io::{self, Read};
 use std::sync::Arc;
 
+use futures_util::FutureExt;
+
 use super::endpoint::{Endpoint, Stored};
 use super::{heartbeat, raft};
 use crate::consensus::message::{Body, RaftKind, RaftMessage};
@@ -63,19 +65,25 @@ async fn pair(open: OpenSnapshot, stored: &Stored) -> (Endpoint, Endpoint) {
 }
 
 #[tokio::test]
-async fn a_snapshot_is_stored_before_it_is_reported() {
+async fn a_snapshot_is_stored_and_handed_over_before_it_is_reported() {
     let stored = Stored::default();
     let (mut one, mut two) = pair(whole(), &stored).await;
     one.send(&two, message(5));
     let received = two.received().await;
     assert_eq!(received.message.body, message(5));
     assert_eq!(*stored.0.lock().expect("no panic"), [(5, image())]);
-    assert_eq!(outcome(&mut one).await, (5, true));
-    // Another one is refused until the driver has handled it.
-    one.send(&two, message(6));
-    assert_eq!(outcome(&mut one).await, (6, false));
+
+    // Until the driver has the snapshot, its sender gets no response, and any other one is refused.
+    let mut three = Endpoint::with(7, 3, whole(), Stored::default().receive(), 1000).await;
+    three.peers.set_members(&[two.member()]);
+    three.send(&two, message(6));
+    assert_eq!(outcome(&mut three).await, (6, false));
+    assert!(outcome(&mut one).now_or_never().is_none());
+
     drop(received);
+    assert_eq!(outcome(&mut one).await, (5, true));
     one.send(&two, message(7));
+    drop(two.received().await);
     assert_eq!(outcome(&mut one).await, (7, true));
 }
 
@@ -86,8 +94,8 @@ async fn one_snapshot_at_a_time_to_each_peer() {
     one.send(&two, message(5));
     one.send(&two, message(6));
     assert_eq!(outcome(&mut one).await, (6, false));
-    assert_eq!(outcome(&mut one).await, (5, true));
     assert_eq!(two.received().await.message.body, message(5));
+    assert_eq!(outcome(&mut one).await, (5, true));
 }
 
 #[tokio::test]
@@ -114,6 +122,7 @@ async fn heartbeats_do_not_wait_for_a_snapshot() {
     one.send(&two, message(5));
     one.send_until_received(&mut two, heartbeat(3)).await;
     drop(gate);
+    while two.received().await.message.body != message(5) {}
     assert_eq!(outcome(&mut one).await, (5, true));
     assert_eq!(*stored.0.lock().expect("no panic"), [(5, image())]);
 }

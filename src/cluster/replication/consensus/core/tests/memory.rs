@@ -229,6 +229,48 @@ fn the_old_store_is_freed_before_a_snapshot_is_loaded() {
 }
 
 #[test]
+fn a_snapshot_that_waits_to_be_installed_is_not_sent_again() {
+    let take_job = |core: &mut Core| {
+        core.snapshots.request();
+        let job = core.work(NOW).and_then(|work| work.snapshot);
+        job.expect("a requested snapshot")
+    };
+    let is_snapshot = |message: &Message| matches!(&message.body, Body::Raft(raft) if raft.kind == RaftKind::Snapshot);
+    // Returns the snapshots that the leader sends after a heartbeat, and delivers all other messages.
+    let ping = |cluster: &mut Cluster| {
+        cluster.cores[0].raft.ping();
+        let mut snapshots = Vec::new();
+        for sender in (0..3).cycle().take(12) {
+            let mut messages = finish_work(&mut cluster.cores[sender]);
+            snapshots.extend(messages.extract_if(.., |message| is_snapshot(message)));
+            cluster.deliver(messages, 3);
+        }
+        snapshots
+    };
+
+    // The third member is writing a snapshot of its own, and misses an entry that the leader then drops.
+    let mut cluster = Cluster::new(3);
+    ping(&mut cluster);
+    let own = take_job(&mut cluster.cores[2]);
+    overwrite(&mut cluster.cores[0], 1, 0);
+    cluster.run(2);
+    let leader = &mut cluster.cores[0];
+    let job = take_job(leader);
+    leader.snapshot_written(job.meta.clone(), Some(1));
+    leader.raft.mut_store().forget(job.meta.index);
+
+    let message = ping(&mut cluster).pop().expect("a snapshot");
+    cluster.cores[0].snapshot_sent(message.to, true);
+    cluster.cores[2].snapshot_received(message, Box::new(|| job.store));
+    overwrite(&mut cluster.cores[0], 1, 0);
+    assert!(ping(&mut cluster).is_empty());
+
+    cluster.cores[2].snapshot_written(own.meta, Some(1));
+    assert!(ping(&mut cluster).is_empty() && ping(&mut cluster).is_empty());
+    assert_eq!(read_all(&cluster.cores[2])[0].version, 2);
+}
+
+#[test]
 fn writes_that_outpace_a_snapshot_wait_for_it() {
     // The log may have 16 MiB, of which a leader needs two copies.
     for (slow, accepted) in [(0, 3), (1, 5)] {

@@ -63,7 +63,7 @@ impl Handle {
     ///
     /// # Errors
     ///
-    /// - [`Refused::Busy`]: [`PENDING_WRITES_MAX`] writes are pending.
+    /// - [`Refused::Busy`]: [`PENDING_WRITES_MAX`] writes are pending, or the leader had no room for this one.
     /// - [`Refused::NoLeader`]: there was no leader. The command will not be applied.
     /// - [`Refused::Unanswered`]: the command timed out, but may still be applied.
     /// - [`Refused::Stopping`]: the driver has stopped. Other members may still apply the command.

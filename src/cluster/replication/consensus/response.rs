@@ -91,7 +91,8 @@ pub enum Refused {
     DiskStalled,
     /// The disk of this member is full. The command was not sent to a leader, and will not be applied.
     DiskFull,
-    /// This member already has the maximum number of pending writes. The request had no effect.
+    /// This member already has the maximum number of pending writes, or it leads and had no room
+    /// for the write until the timeout. The request had no effect.
     Busy,
     /// This member is stopping. A write that was already sent to a leader may still be applied.
     Stopping,

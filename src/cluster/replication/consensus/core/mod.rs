@@ -468,7 +468,8 @@ impl Core {
         self.request_compaction(now);
         self.maintain_alarms(now);
 
-        let expired = self.writes.expire(now, self.raft_status.disk);
+        let has_leader = self.leader().is_some();
+        let expired = self.writes.expire(now, self.raft_status.disk, has_leader);
         self.metrics.failed_writes.add(expired);
         self.tick_reads(now);
         self.forward_retries(now);

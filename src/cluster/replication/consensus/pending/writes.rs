@@ -130,7 +130,7 @@ impl PendingWrites {
     ///
     /// A caller can opt to keep waiting by giving its write an `overdue` channel. If that write
     /// might still be applied, it stays pending, and the channel is notified of the timeout.
-    pub(crate) fn expire(&mut self, now: Duration, disk: DiskStatus) -> u64 {
+    pub(crate) fn expire(&mut self, now: Duration, disk: DiskStatus, has_leader: bool) -> u64 {
         let mut expired = 0;
         let is_refused = |_: &u64, pending: &mut PendingWrite| {
             if now.saturating_sub(pending.since) < self.timeout {
@@ -140,7 +140,7 @@ impl PendingWrites {
                 Some(overdue) if pending.may_be_applied() => {
                     // Ignore a full channel, because the caller needs to be told of the timeout
                     // only once.
-                    let _ = overdue.try_send(pending.refusal(disk));
+                    let _ = overdue.try_send(pending.refusal(disk, has_leader));
                     false
                 }
                 Some(_) | None => true,
@@ -148,7 +148,7 @@ impl PendingWrites {
         };
 
         for (_, pending) in self.pending.extract_if(.., is_refused) {
-            let refused = pending.refusal(disk);
+            let refused = pending.refusal(disk, has_leader);
             pending.write.responder.refuse(refused);
             expired += 1;
         }
@@ -166,12 +166,21 @@ impl PendingWrite {
     }
 
     /// Returns the error to report when this write times out.
-    fn refusal(&self, disk: DiskStatus) -> Refused {
-        match disk {
-            DiskStatus::Full if !self.may_be_applied() => Refused::DiskFull,
-            _ if !self.may_be_applied() => Refused::NoLeader,
-            DiskStatus::Stalled => Refused::DiskStalled,
-            DiskStatus::Working | DiskStatus::Full => Refused::Unanswered,
+    fn refusal(&self, disk: DiskStatus, has_leader: bool) -> Refused {
+        if self.may_be_applied() {
+            return match disk {
+                DiskStatus::Stalled => Refused::DiskStalled,
+                DiskStatus::Working | DiskStatus::Full => Refused::Unanswered,
+            };
+        }
+
+        if disk == DiskStatus::Full {
+            Refused::DiskFull
+        } else if has_leader {
+            // The leader had no room for the write, for example while it was writing a snapshot.
+            Refused::Busy
+        } else {
+            Refused::NoLeader
         }
     }
 
@@ -224,7 +233,11 @@ mod tests {
         let (unsent, mut unsent_result) = oneshot::channel();
         writes.add(write(Responder::V3(unsent), Some(report)), MS);
         assert_eq!(
-            writes.expire(settings().request_timeout() + MS, DiskStatus::Working),
+            writes.expire(
+                settings().request_timeout() + MS,
+                DiskStatus::Working,
+                false
+            ),
             1
         );
         assert!(matches!(
@@ -250,7 +263,7 @@ mod tests {
         assert_eq!((new.len(), retries.len()), (1, 2));
         writes.mark_unsent(retries.into_iter().map(|forwarded| forwarded.id));
         assert_eq!(
-            writes.expire(settings.request_timeout() + MS, DiskStatus::Working),
+            writes.expire(settings.request_timeout() + MS, DiskStatus::Working, false),
             2
         );
         let refused =

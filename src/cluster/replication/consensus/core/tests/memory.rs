@@ -271,6 +271,27 @@ fn a_snapshot_that_waits_to_be_installed_is_not_sent_again() {
 }
 
 #[test]
+fn a_write_that_times_out_behind_a_snapshot_is_refused_as_busy() {
+    let core = &mut Cluster::new(1).cores[0];
+    let settings = Settings {
+        capacity: Some(0),
+        ..core.settings.clone()
+    };
+    core.snapshots = SnapshotSchedule::new(&settings, 1, 0);
+    core.snapshots.request();
+    for _ in 0..3 {
+        finish_work(core);
+        overwrite(core, 1, 4_000_000);
+    }
+    finish_work(core);
+
+    let mut response = write(core);
+    finish_work(core);
+    core.tick(NOW + settings.request_timeout());
+    assert!(matches!(response.try_recv(), Ok(Err(Refused::Busy))));
+}
+
+#[test]
 fn writes_that_outpace_a_snapshot_wait_for_it() {
     // The log may have 16 MiB, of which a leader needs two copies.
     for (slow, accepted) in [(0, 3), (1, 5)] {

@@ -176,6 +176,30 @@ def test_a_host_that_is_too_small_for_the_store_gets_no_seat(programs, folder):
         wait_for(small.is_voter, "the small host votes")
 
 
+def test_a_host_without_a_quota_gets_a_seat_whatever_its_memory_is(programs, folder):
+    with MemoryCgroup(76 * MIB) as cgroup, Processes(folder) as processes, Cluster(programs / "etcd", processes, 1) as cluster:
+        for number in range(9):
+            cluster.members[0].gateway.put(f"k/{number}", "v" * MIB)
+
+        small = Member(cluster, "small")
+        small.wrapper, small.options = cgroup.wrapper, ["-quota-backend-bytes", "-1"]
+        small.start()
+        wait_for(small.is_voter, "the small host votes")
+
+
+def test_a_host_that_is_too_small_for_the_history_gets_no_seat(programs, folder):
+    with MemoryCgroup(76 * MIB) as cgroup, Processes(folder) as processes, Cluster(programs / "etcd", processes, 1) as cluster:
+        leader, small = cluster.members[0], Member(cluster, "small")
+        run(programs / "etcdctl", "-C", leader.client_url, "history", "--track", "/tracked")
+        for letter in "abcdefghij":
+            assert leader.request("PUT", "/v2/keys/tracked/key", {"value": letter * MIB}, timeout=TIMEOUT)[0] < 300
+
+        small.wrapper = cgroup.wrapper
+        small.start()
+        assert small.process.wait(TIMEOUT) == 1
+        assert "the 76 MiB of memory of small cannot hold the store" in small.read_log()
+
+
 def test_larger_members_keep_the_store_within_the_memory_of_one_that_is_down(programs, folder):
     with MemoryCgroup(MEMORY) as cgroup, Processes(folder) as processes:
         cluster = Cluster(programs / "etcd", processes)

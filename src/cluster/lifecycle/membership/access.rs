@@ -22,6 +22,8 @@ pub struct PeerAccess {
     pub secrets: Secrets,
     /// The secret of its discovery token, if that can be kept secret.
     pub token: Option<Secret>,
+    /// The memory that must hold the store if this host joins, in bytes. None if it is unknown, or if the host has no quota.
+    pub memory: Option<u64>,
 }
 
 impl PeerAccess {
@@ -36,6 +38,7 @@ impl PeerAccess {
             pages: Connector::default(),
             secrets: Secrets::default(),
             token: None,
+            memory: None,
         })
     }
 

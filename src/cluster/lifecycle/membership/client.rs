@@ -16,7 +16,6 @@ use oxetcd_base::cluster::{
 };
 use oxetcd_replication::transport::http::{self, Failure};
 use oxetcd_replication::transport::{DialError, Local, Purpose, ask_version, dial};
-use oxetcd_system::host::memory_limit;
 use oxetcd_system::net::tls::Connector;
 use oxetcd_system::net::{names, staggered_race};
 
@@ -361,7 +360,7 @@ async fn ask_with_proofs(
     };
     let mut request = Vec::new();
     if supported >= ClusterVersion::V11
-        && let Some(memory) = memory_limit::read()
+        && let Some(memory) = access.memory
     {
         request = encode_memory(memory);
     }

@@ -85,11 +85,9 @@ impl Membership {
     pub(super) async fn check_memory(&self, member: &Member, memory: u64) -> Result<(), Refusal> {
         let (bytes, is_forming) = {
             let store = &self.handle.applied().store;
-            // Count the old versions too, because the host's first snapshot has them.
-            (
-                store.size().bytes + store.count_index_bytes(),
-                store.is_forming(),
-            )
+            // Count the old versions and the history of changes too, because the host's first snapshot has them.
+            let overhead = store.count_index_bytes() + store.count_audit_bytes();
+            (store.size().bytes + overhead, store.is_forming())
         };
 
         // Accept a host of about this member's size, so that a cluster with too large a store can replace its members.

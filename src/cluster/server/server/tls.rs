@@ -12,8 +12,8 @@ use oxetcd_replication::transport::{PeerPort, TlsMode};
 use oxetcd_replication::wal::DataDir;
 use oxetcd_system::config::sources::credentials::PEER_SECRET;
 use oxetcd_system::config::{DiscoveryUrl, MemberConfig, TlsFiles, TlsPolicy};
-use oxetcd_system::host::Failure;
 use oxetcd_system::host::systemd::{self, sandbox};
+use oxetcd_system::host::{Failure, memory_limit};
 use oxetcd_system::net::links::LinkTls;
 use oxetcd_system::net::tls::{Acceptor, Connector, Error, Prepared, Trust};
 use oxetcd_system::net::{ProxyRule, roles};
@@ -129,6 +129,7 @@ impl Tls {
                 pages,
                 secrets,
                 token: discovery.and_then(DiscoveryUrl::secret),
+                memory: config.quota_bytes.and(memory_limit::read()),
             },
             has_peer_files: config.peer_tls.is_some(),
         })

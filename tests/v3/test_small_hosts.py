@@ -200,6 +200,17 @@ def test_a_host_that_is_too_small_for_the_history_gets_no_seat(programs, folder)
         assert "the 76 MiB of memory of small cannot hold the store" in small.read_log()
 
 
+def test_an_idle_cluster_follows_a_member_that_restarts_with_other_memory(programs, folder):
+    with MemoryCgroup(MEMORY) as cgroup, Processes(folder) as processes, Cluster(programs / "etcd", processes) as cluster:
+        leader, follower = cluster.leader(), cluster.follower()
+        for wrapper, is_lowered in [(cgroup.wrapper, True), ([], False)]:
+            cluster.store_hashes()
+            follower.stop()
+            follower.wrapper = wrapper
+            follower.start()
+            wait_for(lambda wanted=is_lowered: (read_status(leader, "dbSizeQuota") <= QUOTA) == wanted, "the quota follows")
+
+
 def test_larger_members_keep_the_store_within_the_memory_of_one_that_is_down(programs, folder):
     with MemoryCgroup(MEMORY) as cgroup, Processes(folder) as processes:
         cluster = Cluster(programs / "etcd", processes)

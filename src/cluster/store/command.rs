@@ -360,7 +360,7 @@ pub enum LogEntry {
         stamp: ClusterTime,
         id: Option<CommandId>,
         member: MemberId,
-        /// The capacity, or 0 if the member holds its whole quota.
+        /// The capacity, or 0 if the member's memory sets no limit.
         bytes: u64,
     },
     /// A command for the change history. It applies a keys file, undoes a change, or sets which

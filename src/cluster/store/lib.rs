@@ -212,7 +212,7 @@ impl Store {
         self.members.entries().map(|entry| &entry.member)
     }
 
-    /// Lists the members whose memory lowers their quota, each with the bytes that it can hold.
+    /// Lists the members that have recorded a capacity, each with the bytes that it can hold.
     pub fn capacities(&self) -> impl Iterator<Item = (MemberId, u64)> {
         let capacities = self.members.capacities().iter();
         capacities.map(|(id, bytes)| (*id, *bytes))

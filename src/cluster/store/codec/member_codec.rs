@@ -109,7 +109,7 @@ pub(crate) fn read_client_urls(
     Ok(())
 }
 
-/// Encodes the bytes that a member can hold as the body of a log entry. 0 stands for its whole quota.
+/// Encodes the bytes that a member can hold as the body of a log entry. 0 stands for no limit.
 pub fn encode_capacity(member: MemberId, bytes: u64) -> Bytes {
     let mut out = vec![kind::SET_CAPACITY];
     put_member_id(&mut out, member);

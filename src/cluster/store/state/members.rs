@@ -9,7 +9,7 @@ pub(crate) struct Members {
     by_id: OrdMap<MemberId, Entry>,
     /// The client URLs of each member that advertises more than one. Empty below cluster version 4.
     client_urls: OrdMap<MemberId, Vec<String>>,
-    /// The bytes that each member can hold whose memory lowers its quota. Empty below cluster version 11.
+    /// The bytes that each member with a quota can hold. Empty below cluster version 11.
     capacities: OrdMap<MemberId, u64>,
 }
 

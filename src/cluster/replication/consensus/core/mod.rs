@@ -362,9 +362,8 @@ impl Core {
                     return;
                 }
 
-                // A heartbeat's commit index ends at this member's log, but an append has the leader's.
-                if raft.kind == RaftKind::Append && raft.term >= self.term() {
-                    self.floor.record_commit(raft.commit);
+                if raft.term >= self.term() {
+                    self.floor.learn_commit(&raft);
                 }
                 if raft.kind == RaftKind::Heartbeat && raft.term >= self.term() {
                     self.metrics.set_quorum_lost(raft.reject, now);

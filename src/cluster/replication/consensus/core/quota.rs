@@ -1,7 +1,7 @@
 //! Decides the quota that this member enforces: the configured one, or less if its memory holds less.
 //!
-//! The smallest member sets the limit. It records its capacity in the store, so that the others
-//! compact and refuse writes by it, also while that member lags or is down.
+//! The smallest member sets the limit. Each member records its capacity in the store, so that the
+//! others compact and refuse writes by it, also while that member lags or is down.
 
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use oxetcd_store::{Alarm, Store, codec};
 
 use super::Core;
 use super::propose::OWN_COMMAND_WAIT;
+use crate::consensus::message::{RaftKind, RaftMessage};
 
 /// The fraction of another member's capacity that its history of v2 events is assumed to take at most.
 const EVENTS_DIVISOR: u64 = 8;
@@ -33,7 +34,17 @@ pub(super) struct Floor {
 }
 
 impl Floor {
-    pub(super) fn record_commit(&mut self, index: u64) {
+    /// Records the leader's commit index, if `message` has it. A heartbeat's index ends at this member's log.
+    pub(super) fn learn_commit(&mut self, message: &RaftMessage) {
+        if message.kind == RaftKind::Append {
+            self.record_commit(message.commit);
+        } else if message.kind == RaftKind::ReadIndexResponse {
+            // An idle cluster sends no append, but each member reads once at its start.
+            self.record_commit(message.index);
+        }
+    }
+
+    fn record_commit(&mut self, index: u64) {
         self.first_commit.get_or_insert(index);
     }
 }
@@ -74,16 +85,17 @@ impl Core {
         self.metrics.overhead_bytes.set(overhead);
     }
 
-    /// Records this member's capacity in the store, if its memory lowers its quota. Called once per tick.
+    /// Records this member's capacity in the store, unless it has no quota. Called once per tick.
+    ///
+    /// A capacity above the quota matters too, because the overhead of small keys can use it up first.
     pub(super) fn record_capacity(&mut self, now: Duration) {
         let me = self.settings.member;
-        let lowered =
-            (self.find_own_capacity()).filter(|bytes| Some(*bytes) < self.settings.store_bytes_max);
+        let capacity = self.settings.store_bytes_max.and(self.find_own_capacity());
         let differs = self.applier.with_store(|store| {
             let recorded = store.capacities().find(|(member, _)| *member == me);
             store.records_capacities()
                 && store.member(me).is_some()
-                && recorded.map(|(_, bytes)| bytes) != lowered
+                && recorded.map(|(_, bytes)| bytes) != capacity
         });
         let is_in_flight =
             (self.capacity_sent_at).is_some_and(|at| now.saturating_sub(at) < OWN_COMMAND_WAIT);
@@ -92,7 +104,7 @@ impl Core {
         }
 
         self.capacity_sent_at = Some(now);
-        let command = codec::encode_capacity(me, lowered.unwrap_or(0));
+        let command = codec::encode_capacity(me, capacity.unwrap_or(0));
         self.send_own_commands(vec![command], now);
     }
 

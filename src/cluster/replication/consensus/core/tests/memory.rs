@@ -451,8 +451,9 @@ fn the_others_keep_to_the_capacity_of_a_member_that_is_down() {
         .applier
         .with_store(|store| Vec::from_iter(image::encode(store)).concat());
     let store = image::decode(&image, HistoryLimits::default()).expect("a valid image");
-    let small = cluster.cores[2].settings.member;
-    assert_eq!(Vec::from_iter(store.capacities()), [(small, 100_000)]);
+    let [large, small] = [0, 2].map(|number| cluster.cores[number].settings.member);
+    let recorded = Vec::from_iter(store.capacities());
+    assert_eq!(recorded, [(large, 4 << 30), (small, 100_000)]);
 
     let mut restarted = Cluster::with_store(3, &store);
     restarted.cores.pop();
@@ -463,4 +464,22 @@ fn the_others_keep_to_the_capacity_of_a_member_that_is_down() {
         leader.find_quota(&store),
         Some(100_000 - store.count_index_bytes() as u64)
     );
+}
+
+#[test]
+fn a_capacity_above_the_quota_limits_the_small_keys_of_the_others() {
+    // The keys count as 10 kB, and need 256 kB more.
+    let store = store_with(3, 1000);
+    let mut cluster = Cluster::with_store(3, &store);
+    for (core, capacity) in cluster.cores.iter_mut().zip([4 << 30, 4 << 30, 300_000]) {
+        core.settings.store_bytes_max = Some(100_000);
+        core.settings.capacity = Some(capacity);
+    }
+    assert!(!has_alarm(&mut cluster));
+    cluster.cores[2].record_capacity(NOW);
+    cluster.run(3);
+
+    let leader = &mut cluster.cores[0];
+    leader.maintain_quota();
+    assert!(leader.find_quota(&store) < Some(45_000));
 }

@@ -90,6 +90,10 @@ impl Store {
         self.alarms.remove(old);
         self.v3.urls.remove(&old);
         self.permits.transfer(old, member.id);
+        // Keep the old capacity until the replacement has caught up and records its own. Otherwise
+        // the store could outgrow a small host while that host repairs its data.
+        let capacities = self.members.capacities();
+        let capacity = capacities.get(&member.id).or(capacities.get(&old)).copied();
         if let Some(entry) = self.members.remove(old)
             && entry.member.name != member.name
             && let Some(event) = self.remove_member_key(&entry)?
@@ -97,7 +101,9 @@ impl Store {
             self.publish(event, events);
         }
 
-        self.put_member(member, events)
+        let event = self.put_member(member, events)?;
+        self.members.set_capacity(member.id, capacity.unwrap_or(0));
+        Ok(event)
     }
 
     pub(super) fn set_client_urls(&mut self, id: MemberId, urls: &[String]) -> Event {

@@ -1,6 +1,7 @@
 //! The store as a whole.
 
 mod arbitrary;
+mod capacities;
 mod commands;
 mod decisions;
 mod hosts;

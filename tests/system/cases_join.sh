@@ -86,7 +86,8 @@ scenario_join_no_group() {
 
   for host in h3 h4; do says "$(host_run "$host" cat "$file")" 'html/\.;'; done
   says "$(host_run h1 cat "$file")" 'www/html;'
-  is local host_run h1 "etcdctl hook status | awk 'NR > 3 { print \$1 }'"
+  # A blank line ends the table of hooks, and the status of the backups follows.
+  is local host_run h1 "etcdctl hook status | awk 'NR > 3 && !NF { exit } NR > 3 { print \$1 }'"
   host_run h1 'rm /etc/etcd/hooks.d/local.yaml && systemctl reload etcd-hooks'
 }
 

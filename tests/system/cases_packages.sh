@@ -155,7 +155,7 @@ case_upgrade() {
 }
 
 # Debian's etcd replaces oxetcd, which is then purged.
-case_replaced() {
+case_debian_replaces() {
   install_on_disk h1
   install_debian h1 --download-only etcd-server etcd-client
   host_boot h1

@@ -179,10 +179,14 @@ def test_root_refuses_a_client_conf_that_another_user_can_replace(host, put):
 
 def test_the_default_api_is_read_from_the_directory_that_is_in_use(host, put):
     command = ["etcdctl", "--endpoints=127.0.0.1:2479", "put", "a", "b"]
-    host.run("sh", "-ec", "mkdir /etc/etcd /etc/oxetcd; echo 3 >/etc/etcd/default-api")
+    # If no version is set, the command runs as etcd's, because this endpoint has no v2 API.
+    host.run("sh", "-ec", "mkdir /etc/etcd /etc/oxetcd; echo 2 >/etc/etcd/default-api")
+    assert host.run(*command) == "OK\n"
+
+    host.run("cp", "/etc/etcd/default-api", "/etc/oxetcd")
     assert "export ETCDCTL_API=3" in run(*host.enter, *command, status=1)
 
-    host.run("mv", "/etc/etcd/default-api", "/etc/oxetcd")
+    host.run("sh", "-ec", "echo 3 >/etc/oxetcd/default-api")
     assert host.run(*command) == "OK\n"
 
 

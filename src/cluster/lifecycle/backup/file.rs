@@ -49,7 +49,23 @@ impl Backup {
     ///
     /// [`BackupError`].
     pub fn read_from(path: &Path, input: impl Input) -> Result<Self, BackupError> {
-        let mut decoder = Decoder::offline(HistoryLimits::default());
+        Self::read_with(Decoder::new(HistoryLimits::default()), path, input)
+    }
+
+    /// Does the same in less time and memory, for a backup whose v3 keys are restored but never read.
+    ///
+    /// # Errors
+    ///
+    /// [`BackupError`].
+    pub fn read_for_restore(path: &Path, input: impl Input) -> Result<Self, BackupError> {
+        Self::read_with(Decoder::for_restore(HistoryLimits::default()), path, input)
+    }
+
+    fn read_with(
+        mut decoder: Decoder,
+        path: &Path,
+        input: impl Input,
+    ) -> Result<Self, BackupError> {
         let (meta, bytes) = read(path, input, |chunk| decoder.feed(chunk))?;
         let mut store = decoder
             .finish()

@@ -75,6 +75,11 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Returns the unread bytes, without consuming them.
+    pub(crate) fn rest(&self) -> &'a [u8] {
+        self.rest
+    }
+
     pub fn left(&self) -> usize {
         self.rest.len()
     }

@@ -156,12 +156,13 @@ impl Decoder {
         }
     }
 
-    /// Creates a faster decoder for a store that will not serve, such as that of a backup.
+    /// Creates a faster decoder for a store that a restore changes and encodes again.
     ///
-    /// The store's v3 keys and values are slices of large buffers, so deleting one frees no memory.
-    pub fn offline(limits: HistoryLimits) -> Self {
+    /// The store keeps its v3 versions as the records of the image. It can count its v3 keys and
+    /// remove leases, but must not read or write v3 keys.
+    pub fn for_restore(limits: HistoryLimits) -> Self {
         let mut decoder = Self::new(limits);
-        decoder.v3.unindexed_base = Some(Vec::new());
+        decoder.v3.kept = Some(mvcc::image::KeptRecords::default());
         decoder
     }
 
@@ -175,8 +176,10 @@ impl Decoder {
         pending.extend_from_slice(chunk);
         let mut pending = Bytes::from(pending);
 
-        let is_offline = self.v3.unindexed_base.is_some();
-        let left = self.read(&pending, is_offline.then_some(&pending))?.len();
+        let keeps_records = self.v3.kept.is_some();
+        let left = self
+            .read(&pending, keeps_records.then_some(&pending))?
+            .len();
 
         // The conversion reuses the buffer unless the store refers to it.
         pending.advance(pending.len() - left);

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::codec::{integer, one_of, permission, put_integer, put_range, range};
+use super::keyspace::EncodedVersions;
 use super::lease::{Lease, LeaseState, TTL_MAX, TTL_MIN};
 use super::version::{Change, Version, copy_key};
 use super::{KeyValue, LeaseId, Revision, State};
@@ -45,6 +46,8 @@ pub(crate) enum Record<'a> {
     Head(&'a State),
     Lease(LeaseId, Lease),
     Version(Version<'a>),
+    /// The record of a version, as an earlier image had it.
+    Encoded(&'a [u8]),
     /// The final record. It holds the hash of the state, so that the decoder can detect missing records.
     End(u64),
 }
@@ -54,12 +57,14 @@ impl State {
     pub(crate) fn records(&self) -> impl Iterator<Item = Record<'_>> + Send {
         let changes = self.keyspace.list_changes_from(Revision::MIN);
         let versions = self.keyspace.base().chain(changes);
+        let encoded = self.keyspace.encoded.iter().flat_map(|all| &all.records);
         std::iter::once(Record::Head(self))
             .chain(
                 self.leases
                     .all()
                     .map(|(id, lease)| Record::Lease(id, lease)),
             )
+            .chain(encoded.map(|record| Record::Encoded(record)))
             .chain(versions.map(Record::Version))
             .chain([Record::End(self.hash().unwrap_or(0))])
     }
@@ -183,6 +188,7 @@ impl Record<'_> {
                 put_integer(out, version.version);
                 put_integer(out, version.lease);
             }),
+            Self::Encoded(record) => out.extend_from_slice(record),
             Self::End(hash) => {
                 out.push(kind::END);
                 out.extend_from_slice(&hash.to_le_bytes());
@@ -206,9 +212,16 @@ pub(crate) struct Decoder {
     /// If set, the decoder only verifies the snapshot. It then counts the keys and leases here,
     /// instead of storing them.
     pub(crate) tally: Option<Tally>,
-    /// If set, the decoder indexes all versions by key at the end, instead of one by one. Until
-    /// then, this holds the versions that predate the retained revisions.
-    pub(crate) unindexed_base: Option<Vec<Arc<KeyValue>>>,
+    /// If set, the decoder checks and counts the versions, and keeps their records here. It indexes
+    /// only the keys with a lease, because a restore may have to delete those.
+    pub(crate) kept: Option<KeptRecords>,
+}
+
+/// The records of the versions decoded so far, and the number of live keys among them.
+#[derive(Default)]
+pub(crate) struct KeptRecords {
+    records: Vec<Bytes>,
+    tally: Tally,
 }
 
 /// The numbers of live keys and of leases decoded from a snapshot so far.
@@ -242,6 +255,7 @@ impl Tally {
 impl Decoder {
     /// Decodes the next record. Returns the complete state if this was the final record.
     pub(crate) fn record(&mut self, reader: &mut Reader<'_>) -> Result<Option<State>, Malformed> {
+        let record = reader.rest();
         let kind = reader.byte()?;
         check(kind >= self.last && (kind == kind::HEAD) == (self.last == 0))?;
         self.last = kind;
@@ -249,7 +263,7 @@ impl Decoder {
         match kind {
             kind::HEAD => self.state.read_head(reader)?,
             kind::LEASE => self.lease(reader)?,
-            kind::VERSION => self.version(reader)?,
+            kind::VERSION => self.version(record, reader)?,
             kind::END => return self.end(reader.fixed()?).map(Some),
             _ => return Err(Malformed("unknown kind of v3 record")),
         }
@@ -276,10 +290,11 @@ impl Decoder {
         Ok(())
     }
 
-    fn version(&mut self, reader: &mut Reader<'_>) -> Result<(), Malformed> {
+    fn version(&mut self, record: &[u8], reader: &mut Reader<'_>) -> Result<(), Malformed> {
         let key = reader.bytes()?;
         let current = self.state.keyspace.versions.live.get(key);
-        let key = match (current, &self.unindexed_base) {
+        let is_indexed = current.is_some();
+        let key = match (current, &self.kept) {
             (Some(known), _) => known.key.clone(),
             (None, Some(_)) => reader.keep(key),
             (None, None) => copy_key(key),
@@ -298,7 +313,7 @@ impl Decoder {
         let is_base = revision < keyspace.swept;
         check((self.revision..=keyspace.revision).contains(&revision))?;
         check((0..=REVISION_MAX).contains(&version.version))?;
-        check(!is_base || current.is_none() && !version.is_tombstone())?;
+        check(!is_base || !is_indexed && !version.is_tombstone())?;
 
         if !is_base && revision > self.revision {
             self.end_revision();
@@ -312,18 +327,20 @@ impl Decoder {
             return Ok(());
         }
 
-        self.has_leased_keys |= version.lease != 0;
-        let change = Change::from(version);
-        if self.unindexed_base.is_some() {
-            keyspace.add_to_hash(change.at(revision));
-        } else {
-            keyspace.insert(change.at(revision));
+        if let Some(kept) = &mut self.kept {
+            kept.tally.add(&version, keyspace.swept)?;
+            kept.records.push(reader.keep(record));
+            if version.lease == 0 && !is_indexed {
+                keyspace.hash = keyspace.hash.wrapping_add(version.hash());
+                return Ok(());
+            }
         }
 
-        if !is_base {
+        self.has_leased_keys |= version.lease != 0;
+        let change = Change::from(version);
+        keyspace.insert(change.at(revision));
+        if !is_base && self.kept.is_none() {
             self.changes.push(change);
-        } else if let Some(base) = &mut self.unindexed_base {
-            base.push(change.at(revision).to_shared());
         }
         Ok(())
     }
@@ -338,8 +355,12 @@ impl Decoder {
     fn end(&mut self, hash: u64) -> Result<State, Malformed> {
         self.end_revision();
         let mut state = std::mem::take(&mut self.state);
-        if let Some(base) = self.unindexed_base.take() {
-            check(state.keyspace.index_all(&base))?;
+        if let Some(KeptRecords { records, tally }) = self.kept.take() {
+            let unindexed_keys = tally.keys.saturating_sub(state.keyspace.count());
+            state.keyspace.encoded = Some(Arc::new(EncodedVersions {
+                records,
+                unindexed_keys,
+            }));
         }
 
         if self.has_leased_keys && !state.attach_keys_to_leases() {

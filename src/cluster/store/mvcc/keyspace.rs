@@ -14,7 +14,6 @@ use oxetcd_base::access::ranges::KeyRange;
 use super::Error;
 use super::blocks::Blocks;
 use super::past::Past;
-use super::sort::{Keyed, sort};
 use super::version::{Changes, KeyValue, Revision, Version};
 use crate::ClusterTime;
 
@@ -81,6 +80,17 @@ pub struct Keyspace {
     /// The sum of the hashes of all key versions. It is part of the store hash that members
     /// compare.
     pub(super) hash: u64,
+    /// The versions of a backup that is being restored. If set, `versions` lacks the keys that never
+    /// had a lease, so the keyspace can delete leased keys and be encoded, but cannot serve.
+    pub(super) encoded: Option<Arc<EncodedVersions>>,
+}
+
+/// The key versions of an image, as its records.
+#[derive(Debug, Default)]
+pub(super) struct EncodedVersions {
+    pub(super) records: Vec<Bytes>,
+    /// The number of live keys that are only in these records.
+    pub(super) unindexed_keys: usize,
 }
 
 impl Default for Keyspace {
@@ -97,6 +107,7 @@ impl Default for Keyspace {
             live_bytes: 0,
             past_bytes: 0,
             hash: 0,
+            encoded: None,
         }
     }
 }
@@ -297,7 +308,8 @@ impl Keyspace {
 
     /// Returns the number of keys that exist at the current revision.
     pub fn count(&self) -> usize {
-        self.versions.live.len()
+        let unindexed = self.encoded.as_ref().map_or(0, |all| all.unindexed_keys);
+        self.versions.live.len() + unindexed
     }
 
     /// Returns the size in bytes that counts towards the quota. It includes both current and old
@@ -324,8 +336,8 @@ impl Keyspace {
 
     /// Adds the newest version of a key, and returns the version that it replaces. Call [`Keyspace::commit`] afterwards.
     pub(super) fn insert(&mut self, version: Version<'_>) -> Option<Arc<KeyValue>> {
-        self.add_to_hash(version);
-        let bytes = version.expand(KeyValue::bytes);
+        let (hash, bytes) = version.expand(|version| (version.hash(), version.bytes()));
+        self.hash = self.hash.wrapping_add(hash);
 
         let Versions { live, past } = &mut self.versions;
         let key = version.key();
@@ -357,51 +369,6 @@ impl Keyspace {
             }
         }
         previous
-    }
-
-    pub(super) fn add_to_hash(&mut self, version: Version<'_>) {
-        self.hash = self.hash.wrapping_add(version.expand(KeyValue::hash));
-    }
-
-    /// Fills the empty maps of versions with `base` and then with the recorded changes, as
-    /// [`Keyspace::insert`] would, but leaves the hash as it is. Returns false if `base` has a key twice.
-    ///
-    /// Sorting the versions and building each map once is several times faster than inserting them.
-    pub(super) fn index_all(&mut self, base: &[Arc<KeyValue>]) -> bool {
-        let changes = self.changes.iter();
-        let changes = changes.flat_map(|(revision, changes)| changes.versions(*revision));
-        let all = base.iter().map(Version::Put).chain(changes);
-        let sorted = sort(all.map(|version| (version.key().as_ref(), version)));
-
-        let mut is_base_distinct = true;
-        let mut pasts = Vec::new();
-        let live = sorted.chunk_by(Keyed::has_same_key).filter_map(|history| {
-            let second = history.get(1);
-            is_base_distinct &= second.is_none_or(|second| second.item.revision() >= self.swept);
-
-            let (newest, older) = history.split_last()?;
-            let (current, ended) = match newest.item {
-                Version::Put(put) => (Some(put), older),
-                Version::Tombstone(..) => (None, history),
-            };
-            if !ended.is_empty() {
-                let mut past = Past::EMPTY;
-                for version in ended {
-                    self.past_bytes += version.item.expand(KeyValue::bytes);
-                    past.push(version.item);
-                }
-                pasts.push((newest.item.key(), past));
-            }
-
-            let current = current?;
-            self.live_bytes += current.bytes();
-            Some((current.key.clone(), current.clone()))
-        });
-
-        self.versions.live = live.collect();
-        let pasts = pasts.into_iter().map(|(key, past)| (key.clone(), past));
-        self.versions.past = pasts.collect();
-        is_base_distinct
     }
 
     /// Prepares the deletion of `keys`, which should be sorted. Each of them must then be deleted.
@@ -513,6 +480,7 @@ impl Keyspace {
     /// `self.swept`. The state after sweeping up to a given revision does not depend on the batch
     /// sizes.
     pub(super) fn sweep(&mut self) {
+        assert!(self.encoded.is_none(), "encoded versions cannot be swept");
         let Some(end) = self.find_sweep_end() else {
             return;
         };
@@ -601,8 +569,8 @@ impl Keyspace {
         let past = self.versions.past.iter();
         past.filter_map(|(key, versions)| versions.get(key, 0))
             .chain(self.versions.live.values().map(Version::Put))
-            // Before the first sweep there are none, so spare the visit of every key.
-            .take_while(|_| self.swept > 0)
+            // Before the first sweep there are none, and encoded versions already include them.
+            .take_while(|_| self.swept > 0 && self.encoded.is_none())
             .filter(|version| version.revision() < self.swept)
     }
 

@@ -7,7 +7,6 @@
 //! - `authorize`: permission checks.
 //! - `version`, `past`: how the versions of a key are stored.
 //! - `keyspace`: the versions of all keys, and compaction.
-//! - `sort`: sorting many versions by key.
 //! - `range`: range reads.
 //! - `lease`: leases and their deadlines.
 //! - `keeper`: the leader's decisions on renewals without the log, and on expiries.
@@ -35,7 +34,6 @@ mod past;
 mod range;
 mod renewals;
 mod request;
-mod sort;
 #[cfg(test)]
 mod tests;
 mod txn;

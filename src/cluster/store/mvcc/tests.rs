@@ -146,11 +146,17 @@ impl Run {
     }
 }
 
-/// Decodes an image as the reader of a backup does, in chunks that split its records.
-fn decode_offline(image: &[u8]) -> Result<Store, ImageError> {
-    let mut decoder = Decoder::offline(LIMITS);
+/// Decodes an image as a restore does, in chunks that split its records.
+fn decode_for_restore(image: &[u8]) -> Result<Store, ImageError> {
+    let mut decoder = Decoder::for_restore(LIMITS);
     image.chunks(23).try_for_each(|chunk| decoder.feed(chunk))?;
     decoder.finish()
+}
+
+/// Returns the store that a member loads from the image of `store`.
+fn reload(store: &Store) -> Result<Store, ImageError> {
+    let image: Vec<u8> = crate::image::encode(store).flatten().collect();
+    crate::image::decode(&image, LIMITS)
 }
 
 fn span(key: &str, end: &str) -> KeyRange {
@@ -649,10 +655,7 @@ fn operations() -> impl Strategy<Value = Operation> {
 proptest! {
     /// A key may change several times in one revision.
     #[test]
-    fn the_past_stays_as_it_was_also_in_an_image(
-        all in prop::collection::vec(operations(), 0..40),
-        is_offline: bool,
-    ) {
+    fn the_past_stays_as_it_was_also_in_an_image(all in prop::collection::vec(operations(), 0..40)) {
         let mut run = Run::new();
         let mut past = std::collections::BTreeMap::new();
         for operation in all {
@@ -663,16 +666,37 @@ proptest! {
             let mut inspector = crate::image::Inspector::default();
             prop_assert_eq!(inspector.feed(&image), Ok(()));
             prop_assert_eq!(inspector.finish(), Ok(run.store.outline()));
-            let decoded = if is_offline {
-                decode_offline(&image)
-            } else {
-                crate::image::decode(&image, LIMITS)
-            };
-            run.store = decoded.expect("an image");
+            run.store = crate::image::decode(&image, LIMITS).expect("an image");
             prop_assert_eq!((run.image(), run.store.hash(), run.store.size()), (image, hash, size));
         }
         for (revision, keys) in past.split_off(&run.store.keyspace().compacted()) {
             prop_assert_eq!(run.read(revision), keys);
+        }
+    }
+
+    #[test]
+    fn a_restore_of_encoded_versions_equals_one_of_the_whole_store(
+        all in prop::collection::vec(operations(), 0..40),
+        expired in prop::collection::vec(1..3i64, 0..3),
+    ) {
+        let mut run = Run::new();
+        for operation in all {
+            run.now = run.now.plus(Duration::from_secs(1));
+            let _ = run.apply(operation);
+
+            let mut whole = run.store.clone();
+            let mut partial = decode_for_restore(&run.image()).expect("an image");
+            for store in [&mut whole, &mut partial] {
+                for id in &expired {
+                    store.remove_lease(*id);
+                }
+                store.skip_indices();
+            }
+            prop_assert_eq!(partial.outline(), whole.outline());
+
+            let loaded = reload(&partial).expect("an image");
+            prop_assert_eq!((loaded.hash(), loaded.size()), (whole.hash(), whole.size()));
+            prop_assert!(crate::image::encode(&loaded).eq(crate::image::encode(&whole)));
         }
     }
 
@@ -698,7 +722,8 @@ proptest! {
         *at.get_mut(&mut image) = byte;
         let describe = |store: Store| (store.hash(), store.size());
         let online = crate::image::decode(&image, LIMITS).ok();
-        prop_assert_eq!(decode_offline(&image).ok().map(describe), online.map(describe));
+        let restored = decode_for_restore(&image).and_then(|store| reload(&store));
+        prop_assert_eq!(restored.ok().map(describe), online.map(describe));
         let mut inspector = crate::image::Inspector::default();
         let _ = inspector.feed(&image).and_then(|()| inspector.finish());
     }
@@ -730,7 +755,8 @@ fn an_image_with_the_right_hash_is_refused_for_a_repeated_key_or_a_missing_lease
         }
 
         let image = run.image();
-        for decoded in [crate::image::decode(&image, LIMITS), decode_offline(&image)] {
+        let restored = decode_for_restore(&image).and_then(|store| reload(&store));
+        for decoded in [crate::image::decode(&image, LIMITS), restored] {
             let message = decoded.err().expect("refused").to_string();
             assert!(message.ends_with(problem), "{message}");
         }

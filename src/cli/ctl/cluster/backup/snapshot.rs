@@ -146,10 +146,13 @@ pub(crate) fn open(file: &Path) -> Result<Box<dyn backup::Input>, Exit> {
 }
 
 /// Decodes the content of `file`: a backup, or a snapshot of etcd.
-pub(crate) fn read(file: &Path, mut input: Box<dyn backup::Input>) -> Result<Backup, Exit> {
+pub(crate) fn read_for_restore(
+    file: &Path,
+    mut input: Box<dyn backup::Input>,
+) -> Result<Backup, Exit> {
     match check(|| etcd_snapshot::read(file, &mut input))? {
         Some(backup) => Ok(backup),
-        None => check(|| Backup::read_from(file, input)).map_err(Exit::from_local),
+        None => check(|| Backup::read_for_restore(file, input)).map_err(Exit::from_local),
     }
 }
 
@@ -329,7 +332,7 @@ fn restore(format: Output, file: &Path, matches: &ArgMatches) -> Result<(), Exit
     let name = name.ok_or_else(|| Exit::usage("this host has no name: set --name"))?;
     remove_stale_entries(data_dir).map_err(cannot_write(data_dir))?;
     let (text, json) = restore_as(file, (data_dir, data_dir), &name, matches, |path| {
-        Ok((read(path, open(path)?)?, None))
+        Ok((read_for_restore(path, open(path)?)?, None))
     })?;
     note_default_ports(data_dir);
     format.print_result(&text, &json)

@@ -78,7 +78,7 @@ pub(super) fn restore(file: &Path, matches: &ArgMatches) -> Result<(), Exit> {
         let mut backup = if may_be_copy {
             Backup::read_etcd_copy(input).map_err(invalid(path))?
         } else {
-            snapshot::read(path, input)?
+            snapshot::read_for_restore(path, input)?
         };
         backup.keep_etcd_membership();
         Ok((backup, joint))

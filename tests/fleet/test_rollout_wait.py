@@ -302,3 +302,27 @@ def test_a_reader_of_some_keys_waits_but_sees_no_output(programs, processes, api
     assert "| refused by the service" in host.ctl(*WAIT, status=5)
     host.put("second")
     assert "applied on 1 host" in fleet.ctl(*reader, *WAIT) and host.read() == "second"
+
+
+@pytest.mark.parametrize("api", ["v2", "v3"])
+def test_wait_covers_a_hook_without_turns(programs, processes, api):
+    member = Fleet(programs, processes, 1, logging=()).members[0].start().wait_until_served()
+    host = HookHost(programs, processes, "n1", f"unix://{member.socket}", api)
+    host.put("first")
+    host.configure().start().wait_for("up to date", "first")
+    assert "(hook app): applied on 1 host\n" in host.ctl(*WAIT)
+    assert list_hosts(host) == []
+
+    hold = host.flag("hold-second")
+    host.put("second")
+    assert "n1" in host.ctl(*WAIT, "--timeout", "1", status=5)
+    hold.unlink()
+    host.ctl(*WAIT, "--hook", "app", "--api", api)
+    assert host.count("serves", "second") == 1
+
+    host.put("bad")
+    assert "exit 3" in host.ctl(*WAIT, status=5)
+
+    other_api = "v3" if api == "v2" else "v2"
+    for wrong in ["/config"], ["/config/app", "--hook", "other"], ["/config/app", "--api", other_api]:
+        assert "no such hook" in host.ctl("rollout", "wait", *wrong, "--timeout", "1", status=4)

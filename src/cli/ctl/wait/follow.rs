@@ -1,5 +1,6 @@
 //! Finds the hooks that a command waits for, and reads their progress.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
@@ -47,6 +48,8 @@ pub(crate) struct AwaitedHooks {
     query: ProgressQuery,
     /// The rollouts whose hooks are asked to reread their keys at once.
     groups: Vec<Group>,
+    /// The hooks without turns that the command line names, if it names no rollout.
+    pub(crate) plain: BTreeSet<Group>,
     /// The state of the hooks when this command started.
     pub(crate) start: ChangeProgress,
     /// Whether these are a site's services. There may then be none, because a change creates and retires them.
@@ -77,6 +80,7 @@ impl AwaitedHooks {
             selection,
             query: ProgressQuery::default(),
             groups: Vec::new(),
+            plain: BTreeSet::new(),
             start: ChangeProgress::default(),
             is_site: false,
             are_new: false,
@@ -190,13 +194,69 @@ impl AwaitedHooks {
         self.groups = rollouts.map(|rollout| rollout.group).collect();
     }
 
+    /// Finds the state hooks that the command line names, whether or not they take turns. Returns the rollouts too.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no hook matches.
+    pub(crate) async fn find_named(
+        session: &Session,
+        selection: RolloutSelection,
+        overview: Overview,
+    ) -> Result<(Self, Overview), Exit> {
+        let mut hooks = Self::new(selection);
+        let refusal = match hooks.selection.filter(overview.clone()) {
+            Ok(selected) => return Ok((hooks, selected)),
+            Err(refusal) => refusal,
+        };
+
+        for (api, key) in hooks.selection.list_prefixes() {
+            let query = ProgressQuery {
+                change: None,
+                api,
+                prefixes: vec![key],
+            };
+            let progress = match session.client.fetch_progress(&query).await {
+                Ok(progress) => progress,
+                // The user may be allowed to read the key in only one keyspace.
+                Err(error) if error.fault() == Fault::Refused => continue,
+                Err(error) => return Err(error.into()),
+            };
+
+            let results = progress.hooks.into_iter();
+            let named = results.filter(|hook| {
+                hook.stage != HookStage::Unchecked && hooks.selection.names(&hook.group)
+            });
+            hooks.plain.extend(named.map(|hook| hook.group));
+        }
+
+        if hooks.plain.is_empty() {
+            return Err(refusal);
+        }
+        let selected = hooks.selection.retain(overview);
+        Ok((hooks, selected))
+    }
+
+    /// Returns whether the wait is for rollouts that the command line names, so that it fails without them.
+    pub(super) fn needs_rollout(&self) -> bool {
+        self.selection.is_named() && self.plain.is_empty()
+    }
+
+    /// Keeps only the selected rollouts. Fails if the wait needs one, and none is left.
+    pub(super) fn select(&self, overview: Overview) -> Result<Overview, Exit> {
+        if self.needs_rollout() {
+            return self.selection.filter(overview);
+        }
+        Ok(self.selection.retain(overview))
+    }
+
     pub(crate) async fn fetch_selected(
         &self,
         session: &Session,
         deadline: &WaitDeadline,
     ) -> Result<Overview, Exit> {
         let read = || self.fetch_rollouts(session, &[]);
-        self.selection.filter(deadline.retry(session, read).await?)
+        self.select(deadline.retry(session, read).await?)
     }
 
     /// Fetches the rollouts. Also asks the hosts of the rollouts in

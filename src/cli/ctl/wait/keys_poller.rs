@@ -51,7 +51,7 @@ impl<'a> KeysPoller<'a> {
         let mut prefixes = Vec::from_iter(prefixes.map(|(_, prefix)| prefix));
         prefixes.dedup();
 
-        let mut keys = AwaitedKeys::new(prefixes, selection.is_named(), first);
+        let mut keys = AwaitedKeys::new(prefixes, hooks.needs_rollout(), first);
         read_new_versions(session, &mut keys).await?;
 
         Ok(Self {
@@ -75,9 +75,7 @@ impl<'a> KeysPoller<'a> {
         let limit = self.deadline.remaining().max(RESPONSE_TIMEOUT);
         let polled = timeout(limit, self.fetch()).await;
         match polled.unwrap_or_else(|_| Err(Exit::refused("no response"))) {
-            Ok((latest, present)) => self
-                .keys
-                .observe(self.hooks.selection.filter(latest)?, present),
+            Ok((latest, present)) => self.keys.observe(self.hooks.select(latest)?, present),
             Err(exit) => {
                 self.session.client.prefer_next();
                 if self.deadline.remaining().is_zero() {
@@ -103,7 +101,8 @@ impl<'a> KeysPoller<'a> {
         }
 
         let mut progress: KeysProgress = self.keys.to_progress(waited);
-        progress.may_miss_hook &= self.hooks.selection.has_all_hooks();
+        progress.may_miss_hook &=
+            self.hooks.selection.has_all_hooks() || !self.hooks.needs_rollout();
         seen.record_keys(progress);
 
         let pause = choose_pause(overview, waited, self.deadline.remaining());
@@ -179,17 +178,16 @@ impl<'a> KeysPoller<'a> {
     async fn fetch_hooks(&mut self) -> Result<ChangeProgress, RecordError> {
         let selection = &self.hooks.selection;
         let overview = &self.keys.overview;
-        let has_all_hooks = selection.has_all_hooks();
         let mut selected = ChangeProgress::default();
 
         for api in [Api::V2, Api::V3] {
             let mut named = selection.list_prefixes();
             named.retain(|(keyspace, _)| *keyspace == api);
-            let has_rollout = overview
-                .rollouts
-                .iter()
-                .any(|rollout| rollout.group.api == api);
-            if named.is_empty() || (selection.is_named() && !has_rollout) {
+            let rollouts = overview.rollouts.iter().map(|rollout| &rollout.group);
+            let has_hook = rollouts
+                .chain(&self.hooks.plain)
+                .any(|group| group.api == api);
+            if named.is_empty() || (selection.is_named() && !has_hook) {
                 continue;
             }
 
@@ -210,7 +208,8 @@ impl<'a> KeysPoller<'a> {
 
         selected.hooks.retain(|hook| {
             let is_of_other_rollout = selection.is_named() && hook.phase.is_some();
-            find_rollout(overview, &hook.group).is_some() || (has_all_hooks && !is_of_other_rollout)
+            find_rollout(overview, &hook.group).is_some()
+                || (selection.has_hook(&hook.group) && !is_of_other_rollout)
         });
         Ok(selected)
     }

@@ -1,5 +1,7 @@
 //! Formats the verdict on the present keys as text and as JSON.
 
+use std::collections::BTreeMap;
+
 use serde_json::{Value, json};
 
 use oxetcd_base::util::plural::counted;
@@ -132,7 +134,32 @@ impl KeysReport {
             }
         }
 
+        text += &self.summarize_others();
         session.output.print_report(&text, &json)
+    }
+
+    /// Formats the result of a successful wait for the hooks that take no turns.
+    fn summarize_others(&self) -> String {
+        let mut results = BTreeMap::<_, Vec<_>>::new();
+        let others = self.keys.list_others().map(HookLine::new);
+        for line in others.filter(|line| !line.is_routine_load()) {
+            results.entry(line.group).or_default().push(line);
+        }
+
+        let mut text = String::new();
+        for (group, lines) in results {
+            let name = describe(group);
+            let (skipped, applied): (Vec<_>, Vec<_>) =
+                lines.into_iter().partition(|line| line.is_left_out);
+            text += &format!(
+                "{name}: applied on {}\n",
+                counted(applied.len(), "host", "hosts")
+            );
+            for line in skipped {
+                text += &format!("{name}: {}\n", line.describe());
+            }
+        }
+        text
     }
 
     async fn list_causes(&self, session: &Session, has_host_list: bool) -> Vec<String> {

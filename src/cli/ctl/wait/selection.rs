@@ -65,9 +65,28 @@ impl RolloutSelection {
         }
     }
 
-    /// Returns whether the selection also includes hooks without a `rollout` setting.
+    /// Returns whether the selection includes hooks of any name.
     pub(super) fn has_all_hooks(&self) -> bool {
         !matches!(self, Self::Named { hook: Some(_), .. })
+    }
+
+    /// Returns whether `--hook` allows the hook of `group`.
+    pub(super) fn has_hook(&self, group: &Group) -> bool {
+        !matches!(self, Self::Named { hook: Some(hook), .. } if *hook != group.hook)
+    }
+
+    /// Returns whether the command line names `group` by its key, and allows its keyspace and its hook.
+    pub(super) fn names(&self, group: &Group) -> bool {
+        self.has_api(group.api)
+            && self.has_hook(group)
+            && self.to_key(group.api).is_some_and(|key| key == group.key)
+    }
+
+    fn has_api(&self, keyspace: Api) -> bool {
+        match self {
+            Self::Named { api, .. } => api.is_none_or(|api| api == keyspace),
+            Self::Overlapping { api, .. } => *api == keyspace,
+        }
     }
 
     pub(super) fn is_named(&self) -> bool {
@@ -108,31 +127,27 @@ impl RolloutSelection {
         }
     }
 
+    /// Keeps only the selected rollouts, of which there may be none.
+    pub(super) fn retain(&self, mut overview: Overview) -> Overview {
+        let rollouts = &mut overview.rollouts;
+        rollouts.retain(|rollout| self.has_keys_of(rollout) && self.has_api(rollout.group.api));
+        overview
+    }
+
     /// Keeps only the selected rollouts. Fails if the user named a key that matches no rollout,
     /// because the key is probably mistyped.
-    pub(crate) fn filter(&self, mut overview: Overview) -> Result<Overview, Exit> {
-        overview
-            .rollouts
-            .retain(|rollout| self.has_keys_of(rollout));
-        let elsewhere = overview
-            .rollouts
-            .first()
-            .map(|rollout| rollout.group.clone());
+    pub(crate) fn filter(&self, overview: Overview) -> Result<Overview, Exit> {
+        let mut rollouts = overview.rollouts.iter();
+        let elsewhere = rollouts.find(|rollout| self.has_keys_of(rollout));
+        let elsewhere = elsewhere.map(|rollout| rollout.group.clone());
 
-        let (api, named) = match self {
-            Self::Named { api, key, .. } => (*api, key.clone()),
-            Self::Overlapping { api, prefixes } => (Some(*api), Some(prefixes.join(" or "))),
+        let selected = self.retain(overview);
+        let Self::Named { key: Some(key), .. } = self else {
+            return Ok(selected);
         };
-        overview
-            .rollouts
-            .retain(|rollout| api.is_none_or(|api| api == rollout.group.api));
-        if !self.is_named() || !overview.rollouts.is_empty() {
-            return Ok(overview);
+        if !selected.rollouts.is_empty() {
+            return Ok(selected);
         }
-
-        let Some(key) = named else {
-            return Ok(overview);
-        };
 
         let cause = match elsewhere {
             Some(group) => format!(
@@ -144,7 +159,7 @@ impl RolloutSelection {
         };
         Err(Exit::refused(format!(
             "no such hook with rollout is registered for the key {}{cause}: see etcdctl rollout status",
-            to_line(&key)
+            to_line(key)
         )))
     }
 
@@ -152,9 +167,9 @@ impl RolloutSelection {
     fn has_keys_of(&self, rollout: &ListedRollout) -> bool {
         let group = &rollout.group;
         match self {
-            Self::Named { key, hook, .. } => {
+            Self::Named { key, .. } => {
                 let is_followed = |key: String| key == group.key || rollout.keys.contains(&key);
-                hook.as_ref().is_none_or(|hook| *hook == group.hook)
+                self.has_hook(group)
                     && (key.is_none() || self.to_key(group.api).is_some_and(is_followed))
             }
             Self::Overlapping { prefixes, .. } => {

@@ -114,19 +114,18 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         None
     };
 
-    let select = |overview: Overview| {
-        let selection =
-            RolloutSelection::read(matches).resolve_service(global.site.as_deref(), &overview);
-        let overview = selection.filter(overview)?;
-        Ok((selection, overview))
+    let resolve = |overview: &Overview| {
+        RolloutSelection::read(matches).resolve_service(global.site.as_deref(), overview)
     };
 
     session::run(&global, async |session| {
         if verb == "wait" {
-            return wait::run(session, select, limit).await;
+            return wait::run(session, resolve, limit).await;
         }
 
-        let (selection, overview) = select(session.client.fetch_rollouts().await?)?;
+        let overview = session.client.fetch_rollouts().await?;
+        let selection = resolve(&overview);
+        let overview = selection.filter(overview)?;
         let host = || args::text(matches, "host").unwrap_or_default();
 
         match verb {

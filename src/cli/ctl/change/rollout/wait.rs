@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use oxetcd_agent::hook::{find_if_empty, has_keys};
-use oxetcd_fleet::rollout::{ListedRollout, Overview};
+use oxetcd_fleet::rollout::{Group, ListedRollout, Overview};
 use oxetcd_system::host::stderr;
 use oxetcd_template::watched::subject::Subject;
 
@@ -16,24 +16,24 @@ use crate::wait::observer::await_keys;
 use crate::wait::progress::open_live_lines;
 use crate::wait::selection::RolloutSelection;
 
-/// Runs `etcdctl rollout wait` for the rollouts that `select` finds among all.
+/// Runs `etcdctl rollout wait`. `resolve` reads the selection, given all rollouts.
 pub(crate) async fn run(
     session: &Session,
-    select: impl Fn(Overview) -> Result<(RolloutSelection, Overview), Exit>,
+    resolve: impl Fn(&Overview) -> RolloutSelection,
     limit: Option<Duration>,
 ) -> Result<(), Exit> {
     let deadline = WaitDeadline::new(limit);
-    let mut selected = select(session.client.fetch_rollouts().await?);
-    if selected.is_err() && deadline.remaining() > NEW_HOOK_DELAY {
+    let find = |overview: Overview| AwaitedHooks::find_named(session, resolve(&overview), overview);
+    let mut found = find(session.client.fetch_rollouts().await?).await;
+    if found.is_err() && deadline.remaining() > NEW_HOOK_DELAY {
         await_new_hooks(session).await;
-        selected = select(session.client.fetch_rollouts().await?);
+        found = find(session.client.fetch_rollouts().await?).await;
     }
-    let (selection, overview) = selected?;
+    let (hooks, overview) = found?;
 
-    check_keyspace(session, &selection, &overview).await?;
-    warn_of_unfollowed(session, &selection, &overview).await;
+    check_keyspace(session, &hooks, &overview).await?;
+    warn_of_unfollowed(session, &hooks, &overview).await;
 
-    let hooks = AwaitedHooks::new(selection);
     let live = open_live_lines(session);
     let report = Box::pin(await_keys(session, &hooks, overview, deadline)).await?;
     drop(live);
@@ -47,17 +47,18 @@ pub(crate) async fn run(
 /// templates' default values.
 async fn check_keyspace(
     session: &Session,
-    selection: &RolloutSelection,
+    hooks: &AwaitedHooks,
     overview: &Overview,
 ) -> Result<(), Exit> {
+    let selection = &hooks.selection;
     let mut lines = Vec::new();
-    for ListedRollout { group, hosts, .. } in &overview.rollouts {
+    for (group, recursive) in list_groups(hooks, overview) {
         let subject = Subject {
             api: group.api,
             key: selection
                 .to_key(group.api)
                 .unwrap_or_else(|| group.key.clone()),
-            recursive: hosts.iter().any(|host| host.recursive),
+            recursive,
         };
         let found = find_if_empty(&session.client, &subject).await;
         match found.map_err(|error| Exit::refused(error.explain(&subject)))? {
@@ -74,7 +75,8 @@ async fn check_keyspace(
 
 /// Warns if the selected key exists in a keyspace (v2 or v3) that none of the rollouts watches. The
 /// operator may have changed the key in the wrong keyspace.
-async fn warn_of_unfollowed(session: &Session, selection: &RolloutSelection, overview: &Overview) {
+async fn warn_of_unfollowed(session: &Session, hooks: &AwaitedHooks, overview: &Overview) {
+    let selection = &hooks.selection;
     let is_selected_by_key_only = matches!(
         selection,
         RolloutSelection::Named {
@@ -93,10 +95,7 @@ async fn warn_of_unfollowed(session: &Session, selection: &RolloutSelection, ove
             key,
             recursive: true,
         };
-        let is_unwatched = overview
-            .rollouts
-            .iter()
-            .all(|rollout| rollout.group.api != api);
+        let is_unwatched = list_groups(hooks, overview).all(|(group, _)| group.api != api);
         if is_unwatched && matches!(has_keys(&session.client, &subject).await, Ok(Some(true))) {
             stderr::line(format_args!(
                 "etcdctl: warning: the {} keyspace also has keys at {:?}, which no rollout follows",
@@ -105,4 +104,15 @@ async fn warn_of_unfollowed(session: &Session, selection: &RolloutSelection, ove
             ));
         }
     }
+}
+
+/// Lists the hooks that the command line names, each with whether it may watch the keys below its key.
+fn list_groups<'a>(
+    hooks: &'a AwaitedHooks,
+    overview: &'a Overview,
+) -> impl Iterator<Item = (&'a Group, bool)> {
+    let rollouts = overview.rollouts.iter();
+    rollouts
+        .map(|ListedRollout { group, hosts, .. }| (group, hosts.iter().any(|host| host.recursive)))
+        .chain(hooks.plain.iter().map(|group| (group, true)))
 }

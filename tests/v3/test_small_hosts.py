@@ -234,6 +234,25 @@ def test_larger_members_keep_the_store_within_the_memory_of_one_that_is_down(pro
             assert len(set(cluster.store_hashes())) == 1
 
 
+def test_a_full_history_of_changes_fits_beside_a_full_store(start_confined, programs):
+    cluster = start_confined(size=1)
+    member, value = cluster.leader(), "v" * 500_000
+    run(programs / "etcdctl", "-C", member.client_url, "history", "--track", "/tracked")
+
+    # Each removal stays in the history as the last change of its key, with the removed value.
+    for number in range(MEMORY // len(value)):
+        assert member.request("PUT", f"/v2/keys/tracked/{number}", {"value": value})[0] == 201
+        assert member.request("DELETE", f"/v2/keys/tracked/{number}")[0] == 200
+    assert_survival(cluster, "filling the history")
+
+    with pytest.raises(Refused, match="space exceeded"):
+        for number in itertools.count():
+            put_batch(member, number, "v" * 20)
+    member.gateway.call("kv/deleterange", to_range("k/"))
+    assert_survival(cluster, "the deletion")
+    assert read_peak(member) < MEMORY * 7 // 8
+
+
 def test_a_member_without_space_drops_what_its_snapshot_covers(programs, folder):
     disk = folder / "disk"
     disk.mkdir()

@@ -36,6 +36,19 @@ pub(super) const TRIMMED_MAX: usize = 4096;
 /// trim in this many writes.
 const TRIM_SLACK: usize = 1024;
 
+/// The sixteenths of the smallest member's capacity that a window may take, and so may the retained
+/// changes. With the history of v2 events, that is the half which the quota leaves for histories.
+const CAPACITY_SIXTEENTHS: u64 = 3;
+
+/// The limits on the size of a window, and of the retained changes, in bytes.
+#[derive(Clone, Copy)]
+struct ByteLimits {
+    /// The limit that the smallest member's memory sets. It is at most `highest`.
+    usual: usize,
+    /// The limit for the newest record and for changes in progress, whose undo must not depend on the memory.
+    highest: usize,
+}
+
 /// The reason to retain a change. If the retained changes exceed their limits, the lowest go first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Need {
@@ -51,12 +64,12 @@ enum Need {
 impl Store {
     /// Evicts the oldest records of `class` until its window is within its limits.
     pub(super) fn evict_records(&mut self, class: RecordClass) {
-        let bytes_max = class.bytes_max(self.record_bytes_max());
+        let limits = self.find_byte_limits(class);
         let retains_needed = self.follows(Rule::NeededChangesAreRetained);
         let retains_last = self.follows(Rule::LastChangesAreRetained);
         let state = self.records.state();
 
-        while let Some((id, encoded)) = self.audit.pop_excess(class, bytes_max) {
+        while let Some((id, encoded)) = self.audit.pop_excess(class, limits) {
             if class != RecordClass::Keys {
                 continue;
             }
@@ -70,22 +83,36 @@ impl Store {
                 self.audit.last_retained = id;
                 self.audit.push(class, id, encoded);
                 if retains_last {
-                    self.audit.trim_last_changes(state, bytes_max);
+                    self.audit.trim_last_changes(state, limits);
                 } else {
                     let rank = |id, _: &Bytes| find_need(state, id);
-                    self.audit.trim_retained(rank, RETAINED_MAX, bytes_max);
+                    self.audit.trim_retained(rank, RETAINED_MAX, limits);
                 }
             } else {
                 self.audit.drop_change(&record);
             }
         }
     }
+
+    /// Returns the limits of `class`. They are equal below cluster version 11, which records no capacities.
+    fn find_byte_limits(&self, class: RecordClass) -> ByteLimits {
+        let highest = class.bytes_max(self.record_bytes_max());
+        let shares = (self.capacities())
+            .filter_map(|(_, bytes)| usize::try_from(bytes / 16 * CAPACITY_SIXTEENTHS).ok());
+        let usual = shares.fold(highest, usize::min);
+        ByteLimits { usual, highest }
+    }
 }
 
 impl AuditLog {
     /// Removes and returns the oldest record in the window of `class`, if the window exceeds a limit.
-    fn pop_excess(&mut self, class: RecordClass, bytes_max: usize) -> Option<(u64, Bytes)> {
+    fn pop_excess(&mut self, class: RecordClass, limits: ByteLimits) -> Option<(u64, Bytes)> {
         let window = &mut Arc::make_mut(&mut self.queues)[class as usize];
+        let bytes_max = if window.records.len() == 1 {
+            limits.highest
+        } else {
+            limits.usual
+        };
         if window.records.len() <= RECORDS_MAX && window.bytes <= bytes_max {
             return None;
         }
@@ -103,9 +130,9 @@ impl AuditLog {
     }
 
     /// Trims the retained changes by the rules of cluster version 11, if they exceed a limit.
-    fn trim_last_changes(&mut self, state: &FleetState, bytes_max: usize) {
+    fn trim_last_changes(&mut self, state: &FleetState, limits: ByteLimits) {
         let queue = &self.queues[RETAINED];
-        if queue.records.len() <= TRIMMED_MAX + TRIM_SLACK && queue.bytes <= bytes_max {
+        if queue.records.len() <= TRIMMED_MAX + TRIM_SLACK && queue.bytes <= limits.usual {
             return;
         }
 
@@ -122,7 +149,7 @@ impl AuditLog {
                 Some(_) | None => last_ids.binary_search(&id).is_ok().then_some(Need::Last),
             }
         };
-        self.trim_retained(rank, TRIMMED_MAX, bytes_max);
+        self.trim_retained(rank, TRIMMED_MAX, limits);
     }
 
     /// Drops the retained changes for which `rank` finds no need, and those beyond the limits.
@@ -130,7 +157,7 @@ impl AuditLog {
         &mut self,
         rank: impl Fn(u64, &Bytes) -> Option<Need>,
         count_max: usize,
-        bytes_max: usize,
+        limits: ByteLimits,
     ) {
         let queue = &mut Arc::make_mut(&mut self.queues)[RETAINED];
         let mut ranks: Vec<_> = (queue.records.iter())
@@ -142,11 +169,11 @@ impl AuditLog {
         let mut kept = Vec::new();
         let mut bytes = 0;
         for (need, id, size) in ranks.into_iter().rev() {
-            // Leave a quarter free, so that a flood of large values does not cause a trim for each.
-            let room = if need == Some(Need::Last) {
-                bytes_max / 4 * 3
-            } else {
-                bytes_max
+            let room = match need {
+                // Leave a quarter free, so that a flood of large values does not cause a trim for each.
+                None | Some(Need::Last) => limits.usual / 4 * 3,
+                Some(Need::Ended) => limits.usual,
+                Some(Need::Open | Need::Guarded) => limits.highest,
             };
             if need.is_some() && kept.len() < count_max && bytes + size <= room {
                 kept.push(id);

@@ -4,7 +4,7 @@ use oxetcd_base::cluster::{Member, MemberId, PublicKey};
 
 use super::*;
 
-pub(super) fn member(id: u64, name: &str, port: u16) -> Member {
+pub(crate) fn member(id: u64, name: &str, port: u16) -> Member {
     Member {
         id: MemberId::new(id).expect("not zero"),
         key: PublicKey::new([7; 32]),

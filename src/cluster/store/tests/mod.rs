@@ -6,7 +6,7 @@ mod commands;
 mod decisions;
 mod hosts;
 mod images;
-mod membership;
+pub(crate) mod membership;
 mod model;
 mod mutated_entries;
 mod permits;

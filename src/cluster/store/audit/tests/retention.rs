@@ -7,6 +7,7 @@ use oxetcd_fleet::rollout::{ChangeOutcome, KeyScope};
 use super::super::retention::RETAINED_MAX;
 use super::*;
 use crate::FleetDecision;
+use crate::tests::membership::member;
 
 impl Site {
     /// Returns one in which `/s/a` is `good`, and which also tracks `/noise`.
@@ -252,6 +253,36 @@ fn the_least_needed_changes_go_first_beyond_72_mebibytes() {
 
     site.fill_window();
     assert_eq!(site.list_site_changes(), [newer, undo, undone, guarded]);
+}
+
+#[test]
+fn the_smallest_capacity_bounds_the_history_but_spares_the_newest_and_the_guarded_change() {
+    let mut site = Site::with_noise(ClusterVersion::V11, Api::V2);
+    for (id, capacity) in [(1, 1 << 30), (2, 16 << 20)] {
+        let member = member(id, &format!("n{id}"), 4000);
+        let id = member.id;
+        site.run(&Command::PutMember(member));
+        site.send_without_author(codec::encode_capacity(id, capacity));
+    }
+    let flood = |site: &mut Site, letter: &str| {
+        for number in 0..40 {
+            site.put(&format!("/noise/{number}"), &letter.repeat(500_000), None);
+        }
+    };
+
+    flood(&mut site, "a");
+    assert!((3 << 20..=6 << 20).contains(&site.store.count_audit_bytes()));
+
+    // Each of these changes exceeds three sixteenths of the capacity.
+    let value = "x".repeat(4 << 20);
+    let guarded = site.write_change("/s/b", &value, true);
+    let unguarded = site.write_change("/s/c", &value, false);
+    site.keep_records(&[(guarded, open(true))]);
+    assert_eq!(site.list_site_changes(), [unguarded, guarded]);
+
+    flood(&mut site, "b");
+    site.reload();
+    assert_eq!(site.list_site_changes(), [guarded]);
 }
 
 #[test]

@@ -73,11 +73,13 @@ def test_a_hook_that_is_one_too_many_works_without_turns_and_says_so(programs, p
     wait_for(lambda: len(ci.fetch("/v2/rollouts")["rollouts"]) == 256, "all hooks are registered", timeout=5 * TIMEOUT, interval=1)
 
     key = "/config/last/value"
-    hook = {"key": key, "templates": [{"dest": str(host.folder / "last.conf"), "inline": "x"}], "rollout": {"at-once": 1}}
+    template = {"dest": str(host.folder / "last.conf"), "inline": "{{ get('/config/last/value', 'none') }}"}
+    hook = {"key": key, "templates": [template], "rollout": {"at-once": 1}}
     host.hook_file.with_name("last.yaml").write_text(json.dumps(hook))
     ci.wait_for_report(host, key)
     wait_for(lambda: "256 rollouts of one host" in host.hook("status"), "the status gives the reason")
     assert "succeeded" in ci.member.ctl("set", key, "new", "--undo-on-failure")
+    assert (host.folder / "last.conf").read_text() == "new"
     assert "hooks take turns" not in host.hook("check", "--dir", host.hook_file.parent)
 
 

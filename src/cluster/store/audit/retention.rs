@@ -43,9 +43,10 @@ const CAPACITY_SIXTEENTHS: u64 = 3;
 /// The limits on the size of a window, and of the retained changes, in bytes.
 #[derive(Clone, Copy)]
 struct ByteLimits {
-    /// The limit that the smallest member's memory sets. It is at most `highest`.
+    /// The limit that the smallest member's memory sets. It is at most `highest`. Neither a window's
+    /// oldest record nor the changes that are rolling out count towards it.
     usual: usize,
-    /// The limit for the newest record and for changes in progress, whose undo must not depend on the memory.
+    /// The limit for all records.
     highest: usize,
 }
 
@@ -86,7 +87,7 @@ impl Store {
                     self.audit.trim_last_changes(state, limits);
                 } else {
                     let rank = |id, _: &Bytes| find_need(state, id);
-                    self.audit.trim_retained(rank, RETAINED_MAX, limits);
+                    self.audit.trim_retained(state, rank, RETAINED_MAX, limits);
                 }
             } else {
                 self.audit.drop_change(&record);
@@ -108,12 +109,11 @@ impl AuditLog {
     /// Removes and returns the oldest record in the window of `class`, if the window exceeds a limit.
     fn pop_excess(&mut self, class: RecordClass, limits: ByteLimits) -> Option<(u64, Bytes)> {
         let window = &mut Arc::make_mut(&mut self.queues)[class as usize];
-        let bytes_max = if window.records.len() == 1 {
-            limits.highest
-        } else {
-            limits.usual
-        };
-        if window.records.len() <= RECORDS_MAX && window.bytes <= bytes_max {
+
+        // Leave the oldest record out, so that a large change lasts as many later writes as a small one.
+        let (_, oldest) = window.records.front()?;
+        let fits = window.bytes <= limits.highest && window.bytes - oldest.len() <= limits.usual;
+        if window.records.len() <= RECORDS_MAX && fits {
             return None;
         }
         window.pop()
@@ -149,12 +149,13 @@ impl AuditLog {
                 Some(_) | None => last_ids.binary_search(&id).is_ok().then_some(Need::Last),
             }
         };
-        self.trim_retained(rank, TRIMMED_MAX, limits);
+        self.trim_retained(state, rank, TRIMMED_MAX, limits);
     }
 
     /// Drops the retained changes for which `rank` finds no need, and those beyond the limits.
     fn trim_retained(
         &mut self,
+        state: &FleetState,
         rank: impl Fn(u64, &Bytes) -> Option<Need>,
         count_max: usize,
         limits: ByteLimits,
@@ -167,17 +168,21 @@ impl AuditLog {
 
         // Admit the greatest need first, and among equal ones the newest change.
         let mut kept = Vec::new();
-        let mut bytes = 0;
+        let (mut all_bytes, mut usual_bytes) = (0, 0);
         for (need, id, size) in ranks.into_iter().rev() {
-            let room = match need {
-                // Leave a quarter free, so that a flood of large values does not cause a trim for each.
-                None | Some(Need::Last) => limits.usual / 4 * 3,
-                Some(Need::Ended) => limits.usual,
-                Some(Need::Open | Need::Guarded) => limits.highest,
-            };
-            if need.is_some() && kept.len() < count_max && bytes + size <= room {
+            // Leave a quarter free, so that a flood of large values does not cause a trim for each.
+            let quarters = if need == Some(Need::Last) { 3 } else { 4 };
+
+            // Exempt only what the leader has processed, because it processes nothing without hooks.
+            let is_rolling_out = id <= state.last_change && need >= Some(Need::Open);
+            let usual_size = if is_rolling_out { 0 } else { size };
+            let fits = all_bytes + size <= limits.highest / 4 * quarters
+                && usual_bytes + usual_size <= limits.usual / 4 * quarters;
+
+            if need.is_some() && kept.len() < count_max && fits {
                 kept.push(id);
-                bytes += size;
+                all_bytes += size;
+                usual_bytes += usual_size;
             }
         }
 

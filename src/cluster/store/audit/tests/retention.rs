@@ -256,7 +256,7 @@ fn the_least_needed_changes_go_first_beyond_72_mebibytes() {
 }
 
 #[test]
-fn the_smallest_capacity_bounds_the_history_but_spares_the_newest_and_the_guarded_change() {
+fn the_smallest_capacity_bounds_the_history_but_spares_a_change_that_is_rolling_out() {
     let mut site = Site::with_noise(ClusterVersion::V11, Api::V2);
     for (id, capacity) in [(1, 1 << 30), (2, 16 << 20)] {
         let member = member(id, &format!("n{id}"), 4000);
@@ -270,19 +270,30 @@ fn the_smallest_capacity_bounds_the_history_but_spares_the_newest_and_the_guarde
         }
     };
 
+    let is_bounded = |site: &Site| (3 << 20..=7 << 20).contains(&site.store.count_audit_bytes());
     flood(&mut site, "a");
-    assert!((3 << 20..=6 << 20).contains(&site.store.count_audit_bytes()));
+    assert!(is_bounded(&site));
 
     // Each of these changes exceeds three sixteenths of the capacity.
+    let small = site.write_change("/s/a", "small", false);
     let value = "x".repeat(4 << 20);
     let guarded = site.write_change("/s/b", &value, true);
-    let unguarded = site.write_change("/s/c", &value, false);
     site.keep_records(&[(guarded, open(true))]);
-    assert_eq!(site.list_site_changes(), [unguarded, guarded]);
+    let unguarded = site.write_change("/s/c", &value, false);
+    site.put("/noise/small", "small", None);
+    assert_eq!(site.list_site_changes()[..3], [unguarded, guarded, small]);
 
+    site.keep_records(&[(guarded, open(true))]);
     flood(&mut site, "b");
     site.reload();
-    assert_eq!(site.list_site_changes(), [guarded]);
+    assert_eq!(site.list_site_changes()[0], guarded);
+
+    // Without hooks, the leader processes none of these changes.
+    site.keep_records(&[]);
+    for number in 0..40 {
+        site.write_change(&format!("/s/{number}"), &"x".repeat(500_000), true);
+    }
+    assert!(is_bounded(&site));
 }
 
 #[test]

@@ -222,6 +222,8 @@ pub(crate) struct Decoder {
 pub(crate) struct KeptRecords {
     records: Vec<Bytes>,
     tally: Tally,
+    /// The keys of the versions that predate the retained revisions. Each may occur only once.
+    base_keys: Vec<Bytes>,
 }
 
 /// The numbers of live keys and of leases decoded from a snapshot so far.
@@ -330,6 +332,9 @@ impl Decoder {
         if let Some(kept) = &mut self.kept {
             kept.tally.add(&version, keyspace.swept)?;
             kept.records.push(reader.keep(record));
+            if is_base {
+                kept.base_keys.push(version.key.clone());
+            }
             if version.lease == 0 && !is_indexed {
                 keyspace.hash = keyspace.hash.wrapping_add(version.hash());
                 return Ok(());
@@ -355,10 +360,14 @@ impl Decoder {
     fn end(&mut self, hash: u64) -> Result<State, Malformed> {
         self.end_revision();
         let mut state = std::mem::take(&mut self.state);
-        if let Some(KeptRecords { records, tally }) = self.kept.take() {
-            let unindexed_keys = tally.keys.saturating_sub(state.keyspace.count());
+        if let Some(mut kept) = self.kept.take() {
+            // An image lists these keys in two sorted runs, which the stable sort merges in linear time.
+            kept.base_keys.sort();
+            check(kept.base_keys.is_sorted_by(|left, right| left < right))?;
+
+            let unindexed_keys = kept.tally.keys.saturating_sub(state.keyspace.count());
             state.keyspace.encoded = Some(Arc::new(EncodedVersions {
-                records,
+                records: kept.records,
                 unindexed_keys,
             }));
         }

@@ -755,8 +755,10 @@ fn an_image_with_the_right_hash_is_refused_for_a_repeated_key_or_a_missing_lease
         }
 
         let image = run.image();
-        let restored = decode_for_restore(&image).and_then(|store| reload(&store));
-        for decoded in [crate::image::decode(&image, LIMITS), restored] {
+        for decoded in [
+            crate::image::decode(&image, LIMITS),
+            decode_for_restore(&image),
+        ] {
             let message = decoded.err().expect("refused").to_string();
             assert!(message.ends_with(problem), "{message}");
         }

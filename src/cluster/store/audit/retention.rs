@@ -132,7 +132,10 @@ impl AuditLog {
     /// Trims the retained changes by the rules of cluster version 11, if they exceed a limit.
     fn trim_last_changes(&mut self, state: &FleetState, limits: ByteLimits) {
         let queue = &self.queues[RETAINED];
-        if queue.records.len() <= TRIMMED_MAX + TRIM_SLACK && queue.bytes <= limits.usual {
+        let fits = queue.bytes <= limits.usual
+            || queue.bytes <= limits.highest
+                && queue.bytes - self.count_bytes_rolling_out(state) <= limits.usual;
+        if queue.records.len() <= TRIMMED_MAX + TRIM_SLACK && fits {
             return;
         }
 
@@ -150,6 +153,17 @@ impl AuditLog {
             }
         };
         self.trim_retained(state, rank, TRIMMED_MAX, limits);
+    }
+
+    /// Returns the size of the retained changes that are rolling out.
+    fn count_bytes_rolling_out(&self, state: &FleetState) -> usize {
+        let records = &self.queues[RETAINED].records;
+        let ids = state
+            .changes
+            .keys()
+            .filter(|id| is_rolling_out(state, **id));
+        let positions = ids.flat_map(|id| records.binary_search_by_key(id, |(id, _)| *id));
+        positions.map(|position| records[position].1.len()).sum()
     }
 
     /// Drops the retained changes for which `rank` finds no need, and those beyond the limits.
@@ -172,10 +186,7 @@ impl AuditLog {
         for (need, id, size) in ranks.into_iter().rev() {
             // Leave a quarter free, so that a flood of large values does not cause a trim for each.
             let quarters = if need == Some(Need::Last) { 3 } else { 4 };
-
-            // Exempt only what the leader has processed, because it processes nothing without hooks.
-            let is_rolling_out = id <= state.last_change && need >= Some(Need::Open);
-            let usual_size = if is_rolling_out { 0 } else { size };
+            let usual_size = if is_rolling_out(state, id) { 0 } else { size };
             let fits = all_bytes + size <= limits.highest / 4 * quarters
                 && usual_bytes + usual_size <= limits.usual / 4 * quarters;
 
@@ -226,6 +237,12 @@ fn is_needed(state: &FleetState, record: &AuditRecord) -> bool {
     // The leader has not processed this change. In a cluster without hooks it never does, so only
     // retain what an undo depends on.
     record.undo_as.is_some() || record.undoes.is_some()
+}
+
+/// Returns whether the change `id` or its undo is open. A change that the leader has not processed
+/// does not count, because the leader processes nothing in a cluster without hooks.
+fn is_rolling_out(state: &FleetState, id: u64) -> bool {
+    id <= state.last_change && find_need(state, id) >= Some(Need::Open)
 }
 
 /// Returns why the retained change `id` is still needed, if it is.

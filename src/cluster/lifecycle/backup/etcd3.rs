@@ -1,6 +1,7 @@
 //! A snapshot of etcd 3 as a backup.
 
 use std::io::{self, Read, Seek, SeekFrom};
+use std::marker::PhantomData;
 
 use oxetcd_base::cluster::Settings;
 use oxetcd_replication::consensus::wall_clock;
@@ -9,7 +10,7 @@ use oxetcd_store::{ClusterTime, Command, HistoryLimits, Stamped};
 
 use super::Backup;
 use crate::upstream::etcd_data::Replay;
-use crate::upstream::etcd3::{Database, Error, Origin};
+use crate::upstream::etcd3::{Database, Error};
 
 impl Backup {
     /// Reads a snapshot of etcd. It records no time, so it counts as made now, and each lease has its full TTL.
@@ -51,11 +52,7 @@ impl Backup {
             store,
             bytes: input.seek(SeekFrom::End(0))?,
             origin: Some(origin),
+            keys: PhantomData,
         })
-    }
-
-    /// Returns the metadata of an etcd snapshot; none for a backup of oxetcd.
-    pub fn origin(&self) -> Option<&Origin> {
-        self.origin.as_ref()
     }
 }

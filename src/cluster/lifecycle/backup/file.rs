@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, Cursor, Read, Seek, SeekFrom};
+use std::marker::PhantomData;
 use std::path::Path;
 
 use oxetcd_base::util::user_file;
@@ -9,7 +10,7 @@ use oxetcd_replication::wal::{ReadError, SnapshotMeta, peek_snapshot, read_snaps
 use oxetcd_store::HistoryLimits;
 use oxetcd_store::image::{Decoder, ImageError, Inspector};
 
-use super::{Backup, BackupError, Description};
+use super::{Backup, BackupError, Description, RestoreOnly};
 
 /// The content of a file.
 pub trait Input: Read + Seek {}
@@ -51,8 +52,10 @@ impl Backup {
     pub fn read_from(path: &Path, input: impl Input) -> Result<Self, BackupError> {
         Self::read_with(Decoder::new(HistoryLimits::default()), path, input)
     }
+}
 
-    /// Does the same in less time and memory, for a backup whose v3 keys are restored but never read.
+impl Backup<RestoreOnly> {
+    /// Checks and decodes like [`Backup::read_from`], in less time and memory.
     ///
     /// # Errors
     ///
@@ -60,7 +63,9 @@ impl Backup {
     pub fn read_for_restore(path: &Path, input: impl Input) -> Result<Self, BackupError> {
         Self::read_with(Decoder::for_restore(HistoryLimits::default()), path, input)
     }
+}
 
+impl<Keys> Backup<Keys> {
     fn read_with(
         mut decoder: Decoder,
         path: &Path,
@@ -76,6 +81,7 @@ impl Backup {
             store,
             bytes,
             origin: None,
+            keys: PhantomData,
         })
     }
 }

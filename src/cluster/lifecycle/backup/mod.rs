@@ -6,6 +6,7 @@ mod file;
 mod v3;
 
 use std::io::{self, Cursor};
+use std::marker::PhantomData;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -33,14 +34,21 @@ const OWN_PEER_URL: &str = "http://127.0.0.1:7001";
 /// The peer URL of a member that runs with the defaults of etcd 3.
 const ETCD3_PEER_URL: &str = "http://localhost:2380";
 
-/// A backup that was read and checked as a whole.
-pub struct Backup {
+/// A backup that was read and checked as a whole. `Keys` says whether its v3 keys can be read.
+pub struct Backup<Keys = Readable> {
     meta: SnapshotMeta,
     store: Store,
     bytes: u64,
     /// The metadata of an etcd snapshot: version, users, roles and alarms; none for a backup of oxetcd.
     origin: Option<Origin>,
+    keys: PhantomData<Keys>,
 }
+
+/// Marks a [`Backup`] whose v3 keys can be read.
+pub enum Readable {}
+
+/// Marks a [`Backup`] whose v3 keys can only be counted and restored, because they may have no index.
+pub enum RestoreOnly {}
 
 /// A summary of a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -137,6 +145,25 @@ impl Backup {
     /// [`BackupError::Invalid`] and [`BackupError::Image`].
     pub fn decode(path: &Path, file: &[u8]) -> Result<Self, BackupError> {
         Self::read_from(path, Cursor::new(file))
+    }
+}
+
+impl From<Backup> for Backup<RestoreOnly> {
+    fn from(backup: Backup) -> Self {
+        Self {
+            meta: backup.meta,
+            store: backup.store,
+            bytes: backup.bytes,
+            origin: backup.origin,
+            keys: PhantomData,
+        }
+    }
+}
+
+impl<Keys> Backup<Keys> {
+    /// Returns the metadata of an etcd snapshot; none for a backup of oxetcd.
+    pub fn origin(&self) -> Option<&Origin> {
+        self.origin.as_ref()
     }
 
     /// Returns its summary.

@@ -26,7 +26,7 @@ impl V3Summary {
     }
 }
 
-impl Backup {
+impl<Keys> Backup<Keys> {
     /// Returns the size of the v3 keyspace; none if it was never used, except for a snapshot of etcd.
     pub fn v3_summary(&self) -> Option<V3Summary> {
         let summary = V3Summary {
@@ -37,6 +37,26 @@ impl Backup {
         (summary.is_used() || self.origin.is_some()).then_some(summary)
     }
 
+    /// Returns the id, the granted TTL in seconds and the remaining time of each lease.
+    pub fn leases(&self) -> impl Iterator<Item = (i64, u64, Duration)> {
+        let (leases, now) = (self.store.leases().all(), self.store.clock());
+        leases.map(move |(id, lease)| {
+            let left = lease.latest_deadline(now).since(now);
+            (id, lease.ttl.unsigned_abs(), left)
+        })
+    }
+
+    /// Makes a restore continue more than `count` above the revision of the backup.
+    ///
+    /// # Errors
+    ///
+    /// [`BumpError`]: the result is too high.
+    pub fn bump_revision(&mut self, count: u64) -> Result<(), BumpError> {
+        self.store.bump_revision(count)
+    }
+}
+
+impl Backup {
     /// Returns the hash that its member reports for the v3 keys at `revision`, or else at the last revision.
     ///
     /// # Errors
@@ -59,15 +79,6 @@ impl Backup {
         })
     }
 
-    /// Makes a restore continue more than `count` above the revision of the backup.
-    ///
-    /// # Errors
-    ///
-    /// [`BumpError`]: the result is too high.
-    pub fn bump_revision(&mut self, count: u64) -> Result<(), BumpError> {
-        self.store.bump_revision(count)
-    }
-
     /// Returns the current version of each v3 key, in order.
     pub fn v3_keys(&self) -> Vec<Arc<KeyValue>> {
         let all = Op::Range(Range {
@@ -79,14 +90,5 @@ impl Backup {
             return Vec::new();
         };
         view.read().kvs
-    }
-
-    /// Returns the id, the granted TTL in seconds and the remaining time of each lease.
-    pub fn leases(&self) -> impl Iterator<Item = (i64, u64, Duration)> {
-        let (leases, now) = (self.store.leases().all(), self.store.clock());
-        leases.map(move |(id, lease)| {
-            let left = lease.latest_deadline(now).since(now);
-            (id, lease.ttl.unsigned_abs(), left)
-        })
     }
 }

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use oxetcd_base::util::escape::quote_go;
 use oxetcd_base::util::lossy::lossy;
 use oxetcd_base::util::plural::counted;
-use oxetcd_lifecycle::backup::{Backup, expiry};
+use oxetcd_lifecycle::backup::{Backup, RestoreOnly, expiry};
 use oxetcd_system::host::stderr;
 
 use crate::frame::args;
@@ -49,7 +49,7 @@ pub(super) struct Expired {
 
 impl Expired {
     /// Finds them in the backup from `file`, and removes them from it if `is_dropped`.
-    pub(super) fn find(backup: &mut Backup, file: &Path, is_dropped: bool) -> Self {
+    pub(super) fn find(backup: &mut Backup<RestoreOnly>, file: &Path, is_dropped: bool) -> Self {
         let now = SystemTime::now();
         let recorded_age = expiry::find_age(backup, now);
         // A file is never older than its content, so its age drops no key too early.

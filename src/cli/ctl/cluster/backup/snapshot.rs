@@ -11,7 +11,7 @@ use oxetcd_base::util::plural::counted;
 use oxetcd_base::util::size::format_bytes;
 use oxetcd_base::util::user_file;
 use oxetcd_client::{Answer, Request};
-use oxetcd_lifecycle::backup::{self, Backup, Description, Summary, V3Summary};
+use oxetcd_lifecycle::backup::{self, Backup, Description, RestoreOnly, Summary, V3Summary};
 use oxetcd_lifecycle::bootstrap::RestoreInputs;
 use oxetcd_system::config::hostname;
 use oxetcd_system::config::layout::remove_stale_entries;
@@ -149,9 +149,9 @@ pub(crate) fn open(file: &Path) -> Result<Box<dyn backup::Input>, Exit> {
 pub(crate) fn read_for_restore(
     file: &Path,
     mut input: Box<dyn backup::Input>,
-) -> Result<Backup, Exit> {
+) -> Result<Backup<RestoreOnly>, Exit> {
     match check(|| etcd_snapshot::read(file, &mut input))? {
-        Some(backup) => Ok(backup),
+        Some(backup) => Ok(backup.into()),
         None => check(|| Backup::read_for_restore(file, input)).map_err(Exit::from_local),
     }
 }
@@ -365,7 +365,7 @@ pub(crate) fn restore_as(
     (data_dir, own): (&Path, &Path),
     name: &str,
     matches: &ArgMatches,
-    open: impl FnOnce(&Path) -> Result<(Backup, Option<RestoreInputs>), Exit>,
+    open: impl FnOnce(&Path) -> Result<(Backup<RestoreOnly>, Option<RestoreInputs>), Exit>,
 ) -> Result<(String, Value), Exit> {
     if !is_valid_name(name) {
         return Err(Exit::usage(format!("--name: {name:?} is not a valid name")));

@@ -76,7 +76,7 @@ pub(super) fn restore(file: &Path, matches: &ArgMatches) -> Result<(), Exit> {
         let may_be_copy = matches.get_flag("skip-hash-check")
             && etcd3::is_database(&mut input).map_err(invalid(path))?;
         let mut backup = if may_be_copy {
-            Backup::read_etcd_copy(input).map_err(invalid(path))?
+            Backup::read_etcd_copy(input).map_err(invalid(path))?.into()
         } else {
             snapshot::read_for_restore(path, input)?
         };

@@ -89,7 +89,8 @@ scenario_late_mount_restore() {
   host_run h1 "set -e; $(guide_text backup/empty)"'
     etcdutl snapshot restore "$(ls /var/lib/etcd-backup/*.snap | head -n 1)" --data-dir /var/lib/etcd 2>&1
     chown -R etcd:etcd /var/lib/etcd; systemctl start etcd' >/dev/null
-  is written host_run h1 etcdctl get /boots/1
+  # One of the ten boots has the configuration file of etcd 3, which makes its commands the default.
+  is written host_run h1 ETCDCTL_API=2 etcdctl get /boots/1
 
   host_run h1 'set -e; echo "none /mnt/broken no-such-type nofail 0 0" >>/etc/fstab; systemctl daemon-reload
     echo ETCD_DATA_DIR=/mnt/broken/etcd >/etc/default/etcd; ! systemctl restart etcd 2>/dev/null'

@@ -406,6 +406,36 @@ fn the_request_of_a_worker_without_reports_does_not_block_a_voter_for_ever() {
 }
 
 #[test]
+fn a_voter_skips_the_workers_without_reports_one_at_a_time() {
+    for second_worker_lives in [true, false] {
+        let mut site = reporting("m1 m2 m3");
+        for hook in ["w1/wide", "w2/wide", "w1/widest", "w2/widest"] {
+            site.pass(hook, 1);
+        }
+        site.switch_off("m3");
+
+        // Each worker asks during the turn of its other hook, so that its request is queued.
+        for worker in ["w1", "w2"] {
+            assert_eq!(site.ask(&format!("{worker}/widest"), 2), "ok");
+            assert_ne!(site.ask(&format!("{worker}/wide"), 2), "ok");
+            site.pass(&format!("{worker}/widest"), 2);
+        }
+
+        assert_eq!(site.ask("m1/wide", 2), "w1 goes first");
+        site.is_overdue = true;
+        assert_eq!(site.ask("m1/wide", 2), "w2 goes first");
+
+        site.is_overdue = !second_worker_lives;
+        let next = if second_worker_lives {
+            "w2/wide"
+        } else {
+            "m1/wide"
+        };
+        assert_eq!(site.ask(next, 2), "ok");
+    }
+}
+
+#[test]
 fn a_worker_goes_first_if_the_voter_was_lost_while_no_rollout_existed() {
     let mut site = reporting("m1 m2 m3 w1");
     for host in ["m1", "m2", "m3", "w1"] {

@@ -88,6 +88,13 @@ pub(in crate::coordinator) fn admit(
 
     let absent = match queue.verdicts.get(&id).and_then(Option::as_ref) {
         None => None,
+        // Skip only the absent worker, so that the next one still goes before this voter.
+        Some(Blocker::Obstacle(Obstacle::Precedence { host }))
+            if is_overdue && queue.has_second_worker(id) =>
+        {
+            state.update_hooks(host, id.1, Participant::suspend_request);
+            return admit(state, evidence, id, false);
+        }
         Some(Blocker::Obstacle(Obstacle::Precedence { host })) if is_overdue => Some(host.as_str()),
         // Decide again without the absent host, because the primary may have to wait for others too.
         Some(Blocker::Replica {

@@ -8,7 +8,7 @@ use oxetcd_fleet::rollout::state::{Participant, Priority, Rollout};
 use oxetcd_fleet::rollout::{Obstacle, View};
 
 use super::blocker::Blocker;
-use super::disruption::{Hook, Waiter, is_faulty};
+use super::disruption::{Hook, Waiter, WaiterId, is_faulty};
 use super::{Queue, first};
 use crate::coordinator::lost_turns::has_spared_a_host;
 
@@ -47,7 +47,7 @@ impl<'a> Queue<'a> {
         // Wait without a time limit for a worker that has asked, because the outage that has taken
         // the silent voter can hold that worker up too. That requires the worker's reports, without
         // which its request would outlive it.
-        if let Some(free) = list_asking().find(|host| self.list_awaited(host, own).is_none()) {
+        if let Some(free) = self.list_free_workers(own).next() {
             let record = self.state.hosts.get(free);
             if record.is_some_and(|record| record.has_reported) {
                 return Some(to_blocker(free));
@@ -79,6 +79,25 @@ impl<'a> Queue<'a> {
             .map(|(host, _)| host)
             .or_else(|| self.find_joining_worker(own.rollout))?;
         Some(to_limited_blocker(host))
+    }
+
+    /// Returns whether `id` is a voter that waits for a worker, while a second worker could begin too.
+    pub(super) fn has_second_worker(&self, id: WaiterId<'_>) -> bool {
+        let waiter = self.waiters.iter().find(|waiter| waiter.id() == id);
+        let waiting = waiter.filter(|waiter| self.check_worker_first(waiter).is_some());
+        let own = waiting.and_then(|waiter| waiter.planned.hook);
+        own.is_some_and(|own| self.list_free_workers(own).nth(1).is_some())
+    }
+
+    /// Lists the workers that have asked for a turn in the rollout of `own`, and wait only for their place in the queue.
+    fn list_free_workers(&self, own: Hook<'a>) -> impl Iterator<Item = &'a String> {
+        let is_free = move |(host, hook): &(&String, Hook<'a>)| {
+            hook.participant.wanted().is_some()
+                && self.can_try_first(host, *hook)
+                && self.list_awaited(host, own).is_none()
+        };
+        let free = Hook::list(own.group, own.rollout).filter(is_free);
+        free.map(|(host, _)| host)
     }
 
     /// Returns a worker that may be about to join `rollout`, if the hook is new and only voters have loaded it.

@@ -9,7 +9,7 @@
 //! `undone_by` of the coordinator's records. All releases of a cluster version must therefore decode
 //! those records alike.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -87,7 +87,8 @@ impl Store {
                     self.audit.trim_last_changes(state, limits);
                 } else {
                     let rank = |id, _: &Bytes| find_need(state, id);
-                    self.audit.trim_retained(state, rank, RETAINED_MAX, limits);
+                    self.audit
+                        .trim_retained(&BTreeSet::new(), rank, RETAINED_MAX, limits);
                 }
             } else {
                 self.audit.drop_change(&record);
@@ -132,10 +133,16 @@ impl AuditLog {
     /// Trims the retained changes by the rules of cluster version 11, if they exceed a limit.
     fn trim_last_changes(&mut self, state: &FleetState, limits: ByteLimits) {
         let queue = &self.queues[RETAINED];
-        let fits = queue.bytes <= limits.usual
-            || queue.bytes <= limits.highest
-                && queue.bytes - self.count_bytes_rolling_out(state) <= limits.usual;
-        if queue.records.len() <= TRIMMED_MAX + TRIM_SLACK && fits {
+        let is_few = queue.records.len() <= TRIMMED_MAX + TRIM_SLACK;
+        if is_few && queue.bytes <= limits.usual {
+            return;
+        }
+
+        let rolling_out = self.list_rolling_out(state);
+        let positions = (rolling_out.iter())
+            .flat_map(|id| queue.records.binary_search_by_key(id, |(id, _)| *id));
+        let exempt: usize = positions.map(|at| queue.records[at].1.len()).sum();
+        if is_few && queue.bytes <= limits.highest.min(limits.usual + exempt) {
             return;
         }
 
@@ -152,24 +159,27 @@ impl AuditLog {
                 Some(_) | None => last_ids.binary_search(&id).is_ok().then_some(Need::Last),
             }
         };
-        self.trim_retained(state, rank, TRIMMED_MAX, limits);
+        self.trim_retained(&rolling_out, rank, TRIMMED_MAX, limits);
     }
 
-    /// Returns the size of the retained changes that are rolling out.
-    fn count_bytes_rolling_out(&self, state: &FleetState) -> usize {
-        let records = &self.queues[RETAINED].records;
-        let ids = state
-            .changes
-            .keys()
-            .filter(|id| is_rolling_out(state, **id));
-        let positions = ids.flat_map(|id| records.binary_search_by_key(id, |(id, _)| *id));
-        positions.map(|position| records[position].1.len()).sum()
+    /// Lists the changes that are open, or whose undo is. They must have a record of the
+    /// coordinator, because no change would ever end in a cluster without hooks.
+    fn list_rolling_out(&self, state: &FleetState) -> BTreeSet<u64> {
+        let window = self.queues[RecordClass::Keys as usize].records.iter().rev();
+        let unprocessed =
+            window.take_while(|(id, _)| *id > state.last_change && !state.changes.is_empty());
+        let undos = unprocessed.filter_map(|(_, encoded)| decode_record(encoded).ok()?.undoes);
+        let undone = BTreeSet::from_iter(undos);
+
+        let ids = state.changes.keys().copied();
+        ids.filter(|id| undone.contains(id) || find_need(state, *id) >= Some(Need::Open))
+            .collect()
     }
 
     /// Drops the retained changes for which `rank` finds no need, and those beyond the limits.
     fn trim_retained(
         &mut self,
-        state: &FleetState,
+        rolling_out: &BTreeSet<u64>,
         rank: impl Fn(u64, &Bytes) -> Option<Need>,
         count_max: usize,
         limits: ByteLimits,
@@ -186,7 +196,7 @@ impl AuditLog {
         for (need, id, size) in ranks.into_iter().rev() {
             // Leave a quarter free, so that a flood of large values does not cause a trim for each.
             let quarters = if need == Some(Need::Last) { 3 } else { 4 };
-            let usual_size = if is_rolling_out(state, id) { 0 } else { size };
+            let usual_size = if rolling_out.contains(&id) { 0 } else { size };
             let fits = all_bytes + size <= limits.highest / 4 * quarters
                 && usual_bytes + usual_size <= limits.usual / 4 * quarters;
 
@@ -237,12 +247,6 @@ fn is_needed(state: &FleetState, record: &AuditRecord) -> bool {
     // The leader has not processed this change. In a cluster without hooks it never does, so only
     // retain what an undo depends on.
     record.undo_as.is_some() || record.undoes.is_some()
-}
-
-/// Returns whether the change `id` or its undo is open. A change that the leader has not processed
-/// does not count, because the leader processes nothing in a cluster without hooks.
-fn is_rolling_out(state: &FleetState, id: u64) -> bool {
-    id <= state.last_change && find_need(state, id) >= Some(Need::Open)
 }
 
 /// Returns why the retained change `id` is still needed, if it is.

@@ -255,8 +255,8 @@ fn the_least_needed_changes_go_first_beyond_72_mebibytes() {
     assert_eq!(site.list_site_changes(), [newer, undo, undone, guarded]);
 }
 
-#[test]
-fn the_smallest_capacity_bounds_the_history_but_spares_a_change_that_is_rolling_out() {
+/// Returns a site whose smallest member has a capacity of 16 MiB.
+fn with_small_member() -> Site {
     let mut site = Site::with_noise(ClusterVersion::V11, Api::V2);
     for (id, capacity) in [(1, 1 << 30), (2, 16 << 20)] {
         let member = member(id, &format!("n{id}"), 4000);
@@ -264,6 +264,27 @@ fn the_smallest_capacity_bounds_the_history_but_spares_a_change_that_is_rolling_
         site.run(&Command::PutMember(member));
         site.send_without_author(codec::encode_capacity(id, capacity));
     }
+    site
+}
+
+#[test]
+fn an_undo_does_not_displace_the_large_change_that_it_undoes() {
+    let mut site = with_small_member();
+    let large = site.write_change("/s/a", &"x".repeat(4 << 20), false);
+    site.keep_records(&[(large, ended())]);
+
+    let undo = site.order(HistoryOperation::Undo(UndoRequest {
+        id: large,
+        force: true,
+        message: String::new(),
+    }));
+    let undo = undo.expect("undone").id.expect("a change");
+    assert_eq!(site.list_site_changes()[..2], [undo, large]);
+}
+
+#[test]
+fn the_smallest_capacity_bounds_the_history_but_spares_a_change_that_is_rolling_out() {
+    let mut site = with_small_member();
     let flood = |site: &mut Site, letter: &str| {
         for number in 0..40 {
             site.put(&format!("/noise/{number}"), &letter.repeat(500_000), None);

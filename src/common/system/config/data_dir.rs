@@ -97,7 +97,8 @@ fn is_leftover(entry: DirEntry) -> bool {
     name == "fixtures"
         || name.to_string_lossy().starts_with(REPLACED_PREFIX)
         || entry.path().join("snap/db").is_file()
-        || is_guard(&entry.path().join("snap"))
+        // A restore creates the folder `member` with its guard, also where etcd has never run.
+        || name != ETCD_FOLDER && is_guard(&entry.path().join("snap"))
 }
 
 /// Tells whether a data directory has files of etcd, or what is left of them.

@@ -218,7 +218,7 @@ mod tests {
 
     #[test]
     fn a_restore_into_an_empty_directory_follows_the_backup_and_then_the_options() {
-        let restore = "oxetcd/member=new STAGED/member=new";
+        let restore = "member/snap STAGED/member=new";
         for (more, has_own_address, is_of_unit, wanted) in [
             ("STAGED/defaults=oxetcd", false, false, Own),
             ("STAGED/defaults=etcd3", false, true, Etcd3),
@@ -227,6 +227,7 @@ mod tests {
             ("", false, true, Own),
             ("", false, false, Etcd3),
             ("member.old/snap/db", false, true, Etcd3),
+            ("member.old/snap", false, true, Etcd3),
         ] {
             let chosen = choose(&format!("{restore} {more}"), has_own_address, is_of_unit);
             assert_eq!(chosen, wanted, "{more} {has_own_address} {is_of_unit}");

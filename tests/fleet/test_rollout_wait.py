@@ -326,3 +326,14 @@ def test_wait_covers_a_hook_without_turns(programs, processes, api):
     other_api = "v3" if api == "v2" else "v2"
     for wrong in ["/config"], ["/config/app", "--hook", "other"], ["/config/app", "--api", other_api]:
         assert "no such hook" in host.ctl("rollout", "wait", *wrong, "--timeout", "1", status=4)
+
+
+def test_wait_notices_an_edit_of_a_hook_without_turns(programs, processes):
+    member = Fleet(programs, processes, 1, logging=()).members[0].start().wait_until_served()
+    host = HookHost(programs, processes, "n1", f"unix://{member.socket}", "v2")
+    host.put("first")
+    host.configure().start().wait_for("up to date", "first")
+    assert "applied on 1 host" in host.ctl(*WAIT)
+
+    host.configure(command="sleep 6; exit 7")
+    assert "exit 7" in host.ctl(*WAIT, status=5)

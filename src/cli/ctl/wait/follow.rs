@@ -205,7 +205,7 @@ impl AwaitedHooks {
         overview: Overview,
     ) -> Result<(Self, Overview), Exit> {
         let mut hooks = Self::new(selection);
-        let refusal = match hooks.selection.filter(overview.clone()) {
+        let mut refusal = match hooks.selection.filter(overview.clone()) {
             Ok(selected) => return Ok((hooks, selected)),
             Err(refusal) => refusal,
         };
@@ -223,11 +223,17 @@ impl AwaitedHooks {
                 Err(error) => return Err(error.into()),
             };
 
-            let results = progress.hooks.into_iter();
-            let named = results.filter(|hook| {
-                hook.stage != HookStage::Unchecked && hooks.selection.names(&hook.group)
-            });
-            hooks.plain.extend(named.map(|hook| hook.group));
+            let mut results = progress.hooks;
+            results.retain(|hook| hook.stage != HookStage::Unchecked);
+            if let Some(other) = results.first().filter(|_| hooks.selection.has_all_hooks()) {
+                let other = describe(&other.group);
+                refusal = refusal.with_note(&format!("hint: did you mean {other}?"));
+            }
+
+            let groups = results.into_iter().map(|hook| hook.group);
+            hooks
+                .plain
+                .extend(groups.filter(|group| hooks.selection.names(group)));
         }
 
         if hooks.plain.is_empty() {

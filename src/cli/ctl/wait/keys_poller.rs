@@ -16,7 +16,7 @@ use oxetcd_template::watched::subject::Subject;
 use super::applied_file::read_history_until;
 use super::deadline::WaitDeadline;
 use super::explain::RESPONSE_TIMEOUT;
-use super::follow::{AwaitedHooks, CONFIRMATION_MIN, POLL_INTERVAL, choose_pause};
+use super::follow::{AwaitedHooks, CONFIRMATION_MIN, NEW_HOOK_DELAY, POLL_INTERVAL, choose_pause};
 use super::hooks::find_rollout;
 use super::progress::{WaitProgress, list_steps};
 use crate::Exit;
@@ -103,6 +103,7 @@ impl<'a> KeysPoller<'a> {
         let mut progress: KeysProgress = self.keys.to_progress(waited);
         progress.may_miss_hook &=
             self.hooks.selection.has_all_hooks() || !self.hooks.needs_rollout();
+        progress.may_miss_hook |= self.may_miss_edit(waited);
         seen.record_keys(progress);
 
         let pause = choose_pause(overview, waited, self.deadline.remaining());
@@ -148,6 +149,15 @@ impl<'a> KeysPoller<'a> {
         Ok(())
     }
 
+    /// Returns whether a named hook may have an edited file that its reports do not show yet. Only
+    /// the hooks of a rollout can be asked to reread their files.
+    fn may_miss_edit(&self, waited: Duration) -> bool {
+        let mut others = self.keys.list_others();
+        self.hooks.selection.is_named()
+            && waited < NEW_HOOK_DELAY
+            && others.any(|hook| hook.phase.is_none() && !hook.stage.is_left_out())
+    }
+
     fn give_up_unless_early(&mut self, seen: &mut JobObservations, waited: Duration) {
         let is_unconfirmed = self
             .keys
@@ -157,6 +167,7 @@ impl<'a> KeysPoller<'a> {
             self.keys.present.lacks_reports && seen.lagging_results().is_empty();
         if is_unconfirmed && waited < CONFIRMATION_MIN
             || lacks_only_reports && waited < REPORT_GRACE
+            || self.may_miss_edit(waited) && seen.lagging_results().is_empty()
         {
             return;
         }

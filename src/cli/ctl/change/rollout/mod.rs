@@ -50,6 +50,7 @@ pub(crate) fn command() -> Command {
                 "wait",
                 "Wait until every host that is not drained or silent has applied the present keys and hook file.",
                 "Example: etcdctl rollout wait /config/app --timeout 10m\n\
+                 Name a hook that takes no turns by its first key. Its hosts get 5 s to load an edited file.\n\
                  Exits with 5, and names the hosts that lack the change, if it is halted, a host stays faulty or the time is over.",
             )
             .args([key().required(true), timeout_option()]),

@@ -57,7 +57,7 @@ pub struct KeysProgress {
     /// Whether the rollouts have gone on without each unfinished host.
     pub(super) has_only_faulty_hosts: bool,
     pub(super) has_skipped_all: bool,
-    /// Whether the member lacks reports that may have further hooks.
+    /// Whether the member lacks reports that may have further hooks, or edited ones.
     pub may_miss_hook: bool,
 }
 

@@ -335,5 +335,6 @@ def test_wait_notices_an_edit_of_a_hook_without_turns(programs, processes):
     host.configure().start().wait_for("up to date", "first")
     assert "applied on 1 host" in host.ctl(*WAIT)
 
-    host.configure(command="sleep 6; exit 7")
+    host.ctl("set", "/unwatched", "1")
+    host.configure(templates=[{"dest": str(host.file), "inline": "edited"}], command="sleep 6; exit 7")
     assert "exit 7" in host.ctl(*WAIT, status=5)

@@ -301,9 +301,11 @@ impl<'a> KnownHook<'a> {
         // of the hook file, or an unrecorded key change, may have broken the hook since then.
         let result = self.result();
         let is_faulty = result.failure.is_some() || result.inability.is_some();
+        // A hook without turns shows that it is trying such an edit or change only by its attempt.
+        let is_trying = self.registered.is_none() && result.attempt.is_some();
         let rating = self.rate(since);
 
-        if is_faulty && rating.stage == HookStage::Applied {
+        if (is_faulty || is_trying) && rating.stage == HookStage::Applied {
             self.rate_attempts(&result, since)
         } else {
             rating

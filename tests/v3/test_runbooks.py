@@ -3,8 +3,10 @@
 import json
 import os
 import shutil
+import signal
 import socket
 import subprocess
+import time
 from pathlib import Path
 
 import pytest
@@ -374,3 +376,38 @@ def test_the_holder_of_the_reboot_lock_is_renamed_after_its_release(programs, pr
         start(member)
         assert (site.list_names(member), site.read(member)) == ([name], "kept")
     assert "it holds the reboot lock" in member.read_log()
+
+
+def admit_without_joining(site):
+    """Let m1 found a cluster and admit m2, and wipe m2 before its promotion. Start again if the kill comes too late."""
+    _, founder, applicant = site.members
+    for _ in range(5):
+        founder.start()
+        known = len(founder.read_log())
+        applicant.start()
+        deadline = time.monotonic() + TIMEOUT
+        while "member admitted" not in founder.read_log()[known:]:
+            assert time.monotonic() < deadline
+            time.sleep(0.001)
+        applicant.kill()
+        shutil.rmtree(applicant.directory)
+
+        time.sleep(1)
+        if "voters=2" not in founder.read_log()[known:]:
+            return
+        founder.kill()
+        shutil.rmtree(founder.directory)
+    pytest.fail("m2 was always promoted before the kill")
+
+
+def test_a_second_founder_yields_although_it_has_admitted_a_host_that_joined_the_first(programs, processes):
+    site = Site(programs, processes)
+    first, second, applicant = site.members
+    admit_without_joining(site)
+
+    second.process.send_signal(signal.SIGSTOP)
+    start(first, applicant)
+    second.process.send_signal(signal.SIGCONT)
+
+    wait_for(second.is_serving, "the second founder serves")
+    assert len({read_header(member)["cluster_id"] for member in site.members}) == 1

@@ -391,6 +391,8 @@ pub(super) struct Contents {
     pub(super) is_used: bool,
     /// Whether its cluster was formed from etcd 3's options or data.
     pub(super) is_etcd3: bool,
+    /// The members of its cluster, if that still waits for a majority of its initial voters and so has never served.
+    pub(super) forming_members: Vec<MemberId>,
 }
 
 impl Contents {
@@ -428,6 +430,7 @@ pub(super) fn describe(
         return Ok(Contents {
             state,
             is_used: false,
+            forming_members: Vec::new(),
             is_etcd3: false,
         });
     };
@@ -452,6 +455,7 @@ pub(super) fn describe(
         && !store.is_forming()
         && (store.join_permits().next().is_some() || store.removed_ids().next().is_some());
     let has_changed = is_managed || entries.iter().any(|e| e.kind == EntryKind::Membership);
+    let forming = store.members().filter(|_| store.is_forming());
     let state = LocalState::Member {
         founding: identity.founding,
         members: store.members().count() + usize::from(has_changed),
@@ -460,6 +464,7 @@ pub(super) fn describe(
     Ok(Contents {
         state,
         is_used: store.is_used(),
+        forming_members: Vec::from_iter(forming.map(|member| member.id)),
         is_etcd3: store.is_etcd3(),
     })
 }

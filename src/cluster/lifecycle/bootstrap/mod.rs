@@ -52,7 +52,7 @@ use std::path::Path;
 use futures_util::future::join_all;
 use tracing::info;
 
-use oxetcd_base::cluster::{Address, ClusterId, MemberSpec, peer_address};
+use oxetcd_base::cluster::{Address, ClusterId, MemberId, MemberSpec, peer_address};
 use oxetcd_replication::transport::timeouts::scaled;
 use oxetcd_replication::wal::{DataDir, Founding, Identity, Note};
 use oxetcd_system::config::{MemberConfig, is_of_earlier_release};
@@ -91,7 +91,8 @@ pub use survey::{can_authenticate, listen_time};
 pub use takeover::{Forecast, Takeover};
 
 /// Open the data directory, plan the start, and carry it out: found a cluster, join one, restart, or stand by. `urls`
-/// are the URLs of this member's client and peer port.
+/// are the URLs of this member's client and peer port. `departed` lists the members whose hosts are known to have
+/// joined another cluster instead.
 ///
 /// # Errors
 ///
@@ -102,6 +103,7 @@ pub async fn start_host(
     urls: (String, String),
     access: &PeerAccess,
     tokens: Option<&TokenDirectory>,
+    departed: &[MemberId],
 ) -> Result<Started, Failure> {
     first_release::convert(config, &urls.1, access)?;
     let mut directory = open_unmarked(&config.data_dir)?;
@@ -140,7 +142,18 @@ pub async fn start_host(
             .await;
         }
     };
-    let contents = describe(&directory, state.as_ref(), config.force)?;
+    let mut contents = describe(&directory, state.as_ref(), config.force)?;
+    // A founder whose applicants have all joined another cluster is alone again.
+    let present = contents
+        .forming_members
+        .iter()
+        .filter(|id| !departed.contains(id));
+    if !departed.is_empty()
+        && present.count() == 1
+        && let LocalState::Member { members, .. } = &mut contents.state
+    {
+        *members = 1;
+    }
     let name = choose_name(config, &directory, state.as_ref(), contents.is_untouched())?;
     let mut spec = spec_of(name);
     let is_unfinished = is_unfinished(&directory, state.as_ref());

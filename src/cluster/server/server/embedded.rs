@@ -39,7 +39,8 @@ impl Embedded {
         let access = PeerAccess::without_files()
             .map_err(|error| Failure::Other(format!("TLS between members: {error}")))?;
 
-        let Started::Member(prepared) = bootstrap::start_host(config, urls, &access, None).await?
+        let Started::Member(prepared) =
+            bootstrap::start_host(config, urls, &access, None, &[]).await?
         else {
             return Err(Failure::Directory(format!(
                 "{} belongs to a standby: choose another directory",
@@ -83,7 +84,7 @@ impl Embedded {
             MemberEvent::Ready => Ok(()),
             MemberEvent::Removed => Err("the member was removed from its own cluster".into()),
             MemberEvent::Damaged(damage) => Err(Failure::Directory(damage)),
-            MemberEvent::Superseded(reason) => Err(Failure::Other(reason)),
+            MemberEvent::Superseded(surrender) => Err(Failure::Other(surrender.reason)),
         }
     }
 

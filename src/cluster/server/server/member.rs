@@ -40,7 +40,7 @@ use super::disk_watch;
 use super::inbox::inbox;
 use super::managed::ManagedTls;
 use super::moved_members::Search;
-use super::other_clusters::OtherClusters;
+use super::other_clusters::{OtherClusters, Surrender};
 use super::port_setup::connection_policy;
 use super::reporting::keep_statuses;
 use super::stale_peers::{Host, Peer, StalePeers};
@@ -78,7 +78,7 @@ pub(super) struct Member {
     damaged: JoinSet<String>,
     /// The task that checks whether peers have formed a separate cluster. It finishes only if this
     /// member must stop and join that other cluster.
-    superseded: JoinSet<String>,
+    superseded: JoinSet<Surrender>,
     /// The task that announces this member's addresses to the cluster, or `None` once it has finished.
     announcing: Option<JoinHandle<Result<(), Refusal>>>,
     /// Whether the member's data is of a cluster version that serves.
@@ -104,8 +104,8 @@ pub(super) enum MemberEvent {
     /// The member's store is damaged. The member can safely be replaced, because its peers have a
     /// quorum without it.
     Damaged(String),
-    /// The member's cluster is unused, and the host must join another one, for this reason.
-    Superseded(String),
+    /// The member's cluster is unused, and the host must join another one.
+    Superseded(Surrender),
 }
 
 impl Member {
@@ -355,7 +355,7 @@ impl Member {
                     return Ok(MemberEvent::Ready);
                 }
                 Some(Ok(damage)) = self.damaged.join_next() => return Ok(MemberEvent::Damaged(damage)),
-                Some(Ok(reason)) = self.superseded.join_next() => return Ok(MemberEvent::Superseded(reason)),
+                Some(Ok(surrender)) = self.superseded.join_next() => return Ok(MemberEvent::Superseded(surrender)),
                 announced = announced => {
                     self.announcing = None;
                     announced.map_err(|refusal| refusal.to_string())?;

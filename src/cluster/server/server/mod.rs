@@ -176,7 +176,7 @@ impl Server {
         let started = if let Some(started) = taken_over {
             started
         } else {
-            let starting = bootstrap::start_host(&config, urls, &tls.access, tokens.as_ref());
+            let starting = bootstrap::start_host(&config, urls, &tls.access, tokens.as_ref(), &[]);
             let mut starting = std::pin::pin!(starting);
             tokio::select! {
                 started = &mut starting => started?,
@@ -359,7 +359,7 @@ impl Server {
                 MemberEvent::Ready => self.serve_clients(),
                 MemberEvent::Removed => self.leave(),
                 MemberEvent::Damaged(damage) => self.heal(&damage).await,
-                MemberEvent::Superseded(reason) => Box::pin(self.rejoin(&reason)).await,
+                MemberEvent::Superseded(surrender) => Box::pin(self.rejoin(surrender)).await,
             },
             Role::Standby(standby) => {
                 let prepared = standby.wait_for_seat().await?;

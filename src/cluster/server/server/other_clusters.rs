@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
-use oxetcd_base::cluster::{Address, ClusterId, Member, MemberSpec, peer_address};
+use oxetcd_base::cluster::{Address, ClusterId, Member, MemberId, MemberSpec, peer_address};
 use oxetcd_base::util::backoff::Backoff;
 use oxetcd_lifecycle::bootstrap::{can_authenticate, listen_time};
 use oxetcd_lifecycle::membership::PeerAccess;
@@ -44,6 +44,13 @@ const YIELD_TIME: Duration = Duration::from_secs(5);
 
 const PROBE_BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), RECHECK_INTERVAL);
 
+/// A member's decision to give up its cluster.
+pub(super) struct Surrender {
+    pub(super) reason: String,
+    /// The admitted members whose hosts have joined another cluster instead.
+    pub(super) departed: Vec<MemberId>,
+}
+
 /// A member's background checks for peers that belong to a different cluster.
 pub(super) struct OtherClusters {
     config: MemberConfig,
@@ -67,7 +74,7 @@ impl OtherClusters {
         directory: &DataDir,
         member: &Member,
         metrics: &Arc<ServerMetrics>,
-    ) -> Result<JoinSet<String>, Failure> {
+    ) -> Result<JoinSet<Surrender>, Failure> {
         let spec = member.clone().into();
         let checks = Self {
             config: config.clone(),
@@ -82,11 +89,11 @@ impl OtherClusters {
         Ok(JoinSet::from_iter([checks.run()]))
     }
 
-    async fn run(self) -> String {
+    async fn run(self) -> Surrender {
         tokio::select! {
             never = self.watch_peers() => match never {},
-            Some(reason) = self.watch_callers() => reason,
-            Some(reason) = self.watch_rivals() => reason,
+            Some(reason) = self.watch_callers() => Surrender { reason, departed: Vec::new() },
+            Some(surrender) = self.watch_rivals() => surrender,
         }
     }
 
@@ -113,35 +120,56 @@ impl OtherClusters {
     /// should share one.
     ///
     /// Returns the reason if this host must join the peer's cluster.
-    async fn watch_rivals(&self) -> Option<String> {
+    async fn watch_rivals(&self) -> Option<Surrender> {
         let others = self.spec.list_others([], &self.config.peers);
         let own_address = peer_address(&self.spec.peer_url).ok()?.to_string();
 
-        while self.is_lone_founder() {
+        while self.is_unused_founder() {
             sleep(RECHECK_INTERVAL).await;
+            // List the members first, because a probe says nothing about a host that is admitted after it.
+            let admitted = Vec::from_iter(self.handle.applied().store.members().cloned());
             let states = join_all(others.iter().map(|address| probe(&self.local, address))).await;
+            let is_foreign = |state: &PeerState| matches!(state, PeerState::Member(cluster) if Some(*cluster) != self.local.cluster);
+            let has_departed = |member: &&Member| {
+                let spec = MemberSpec::from((*member).clone());
+                let mut responses = others.iter().zip(&states);
+                responses.any(|(address, state)| spec.is_at(address) && is_foreign(state))
+            };
+            let departed =
+                Vec::from_iter(admitted.iter().filter(has_departed).map(|member| member.id));
+
             for (address, state) in others.iter().zip(&states) {
                 // The cluster with more members survives. In a tie, the lower address wins.
                 let has_lower_address = || address.to_string() < own_address;
                 let has_more_members = || states.iter().filter(|other| *other == state).count() > 1;
-                if let PeerState::Member(cluster) = state
-                    && Some(*cluster) != self.local.cluster
+                if is_foreign(state)
                     && (has_lower_address() || has_more_members())
-                    && self.is_lone_founder()
+                    && self.is_lone_founder(&departed)
                 {
-                    return Some(format!("{address} has founded the cluster too"));
+                    let reason = format!("{address} has founded the cluster too");
+                    return Some(Surrender { reason, departed });
                 }
             }
         }
         None
     }
 
+    /// Returns whether this member has founded a cluster that has never served.
+    fn is_unused_founder(&self) -> bool {
+        let store = &self.handle.applied().store;
+        self.founding == Some(Founding::Alone) && store.is_forming() && !store.is_used()
+    }
+
     /// Returns whether this member has founded a cluster that no other initial member has joined,
     /// and that can therefore be abandoned without loss.
-    fn is_lone_founder(&self) -> bool {
+    ///
+    /// A host asks all founders to admit it, but joins only one. So the `departed` members do not count.
+    fn is_lone_founder(&self, departed: &[MemberId]) -> bool {
         let store = &self.handle.applied().store;
-        let is_unused = store.is_forming() && store.members().count() == 1 && !store.is_used();
-        self.founding == Some(Founding::Alone) && is_unused
+        let present = store
+            .members()
+            .filter(|member| !departed.contains(&member.id));
+        self.is_unused_founder() && present.count() == 1
     }
 
     /// After a restore or recovery, lists the other hosts that are registered for discovery. They
@@ -254,7 +282,7 @@ impl OtherClusters {
 
             // Leave a listed peer to `watch_rivals`, which needs no operator.
             let mut listed = self.config.peers.iter();
-            if self.is_lone_founder() && listed.any(|peer| peer.is_same_endpoint(address)) {
+            if self.is_lone_founder(&[]) && listed.any(|peer| peer.is_same_endpoint(address)) {
                 sleep(RECHECK_INTERVAL).await;
                 continue;
             }

@@ -7,6 +7,7 @@ use oxetcd_lifecycle::bootstrap::{self, Started};
 use oxetcd_replication::transport::reset_port;
 use oxetcd_system::host::Failure;
 
+use super::other_clusters::Surrender;
 use super::port_setup::connection_policy;
 use super::{Condition, Role, Server, monitoring, tls};
 use crate::http::{self, Endpoint};
@@ -14,7 +15,8 @@ use crate::http::{self, Endpoint};
 impl Server {
     /// Stops the member, and plans the start again. That plan sets the data aside only if it is still unused, so a write
     /// that has arrived in the last moment is not lost.
-    pub(super) async fn rejoin(&mut self, reason: &str) -> Result<(), Failure> {
+    pub(super) async fn rejoin(&mut self, surrender: Surrender) -> Result<(), Failure> {
+        let Surrender { reason, departed } = surrender;
         if self.takeover.is_some() {
             // A takeover from etcd has its own start, which runs before the ports are set up.
             return Err(Failure::Other(format!(
@@ -42,7 +44,13 @@ impl Server {
         self.config.force = false;
         let urls = (identity.client_url, identity.peer_url);
         let tokens = tls::token_directory(&self.config)?;
-        let starting = bootstrap::start_host(&self.config, urls, &self.tls.access, tokens.as_ref());
+        let starting = bootstrap::start_host(
+            &self.config,
+            urls,
+            &self.tls.access,
+            tokens.as_ref(),
+            &departed,
+        );
         let started = starting.await?;
         self.registering = tokens.map(|tokens| {
             let (spec, id) = started.spec();

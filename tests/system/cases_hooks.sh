@@ -275,7 +275,7 @@ scenario_hooks_daemon() { # optional
 
 scenario_hooks_first() { # optional
   hooks_run 'systemctl stop etcd-hooks; mv /etc/etcd/hooks.d /root/hooks.d; mkdir /etc/etcd/hooks.d /etc/etcd/hooks'
-  is 'no hook has run' hooks_run 'etcdctl hook status | head -n 1'
+  is $'no hook has run\n\nbackups: no successful backup is recorded yet' hooks_run 'etcdctl hook status'
 
   hooks_add_copy idle 'command: "true"'
   hooks_run 'echo "{key: /a, reload: a}" >/etc/etcd/hooks/lost.yaml'
